@@ -538,7 +538,8 @@ impl Api {
             if self.token_of_file.get() == Some(hash) {
                 return unauthenticated(first_token::UNUSED_FILE);
             }
-            // Only a restore raises `index_base` above 0, so this test works at every feature level.
+            // Detect a restore by `index_base`, the offset added to log indexes, which is 0 until a restore raises it.
+            // Unlike the record in `cluster.restore`, it exists at every feature level.
             let was_restored = self.replica.memory().cluster.index_base > 0;
             let advice = if was_restored { AFTER_RESTORE } else { "" };
             unauthenticated(&format!(

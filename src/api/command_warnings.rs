@@ -177,9 +177,9 @@ fn silence_warning(
     if !matches!(found, Availability::Silent(at) if now.since(at) >= OFFLINE_AFTER) {
         return None;
     }
-    // A busy worker may only seem silent. Until it claims a job from the current leader, it is missing from
-    // `known_workers` and its host's record is not updated. So also check all workers that the leader has heard from
-    // recently.
+    // A worker that is busy with a long job can wrongly look silent after a leader change. Until it claims a job from
+    // the new leader, `known_workers` has at most an outdated record of it. So also check all workers that the leader
+    // has heard from recently, for example through a lease renewal.
     let recent = api.leader.recent_workers();
     let memory = api.replica.memory();
     let is_new_leader = now.since(memory.cluster.took_office_at) < OFFLINE_AFTER;
@@ -246,8 +246,9 @@ fn hosts_left_out(workers: &[KnownWorker], job: Job<'_>) -> Option<String> {
     })
 }
 
-/// Returns the workers that the leader has seen claiming from `queue`. If `queue` belongs to one host or to all hosts,
-/// it adds the workers listed in those hosts' stored records, because a host may be switched off at the moment.
+/// Returns the workers that the leader has seen claiming jobs from `queue`. If `queue` is one host's queue or the queue
+/// for all hosts, the result also has the workers that those hosts reported earlier. A host that is switched off at the
+/// moment thus still counts.
 fn known_workers(api: &Api, tenant: TenantNo, queue: &str) -> Vec<KnownWorker> {
     let is_for_all = queue == ALL_HOSTS_QUEUE;
     let mut workers = api

@@ -439,8 +439,8 @@ impl Api {
         Err(Error::new(Code::DiskReserve, detail).after(DISK_RETRY_AFTER))
     }
 
-    /// Whether the other voters that respond and are fit to lead make up a majority of all voters, even without this
-    /// node.
+    /// Whether a majority of the voters could carry on without this node. Only voters that respond and are fit to lead
+    /// (for example, not low on disk space) count towards that majority.
     fn has_fit_majority(&self) -> bool {
         let (consensus, status) = (&self.consensus, self.consensus.status());
         let voters = &status.members.voters;

@@ -11,8 +11,8 @@ use punctual_wire::{self as wire, Warning};
 /// How many schedules one warning names.
 const NAMED_MAX: usize = 5;
 
-/// Returns the downgrade warning for a schedule whose `notify` sets only `after_failures`. Returns `None` if the
-/// cluster's feature level already supports such a schedule. The caller must not hold the state lock.
+/// Returns the warning that release 0.4.0 cannot edit or export a schedule whose `notify` sets only `after_failures`.
+/// Returns `None` once the cluster's feature level supports such a schedule. The caller must not hold the state lock.
 pub(crate) fn threshold_warning(api: &Api) -> Option<Warning> {
     let has_finished = api
         .replica

@@ -53,8 +53,8 @@ impl BackupSchedule {
         early.chain(self.next(cluster)).min()
     }
 
-    /// How long the next backup is overdue, if it should have succeeded or failed by now. This
-    /// detects a node that crashes during every backup, and so never records a failure.
+    /// Returns how late the next backup is, or `None` if it may still be running or is not due yet. This detects a node
+    /// that crashes during every backup, and so never records a failure.
     fn overdue(&self, cluster: &ClusterState, now: Timestamp) -> Option<Millis> {
         let since = cluster.backup_expectation.map(|it| it.since);
         let since = since.map(|at| cluster.corrections.shown(at));
@@ -70,8 +70,9 @@ impl BackupSchedule {
 pub fn are_expected(api: &Api) -> bool {
     let remembered = {
         let cluster = &api.replica.memory().cluster;
-        // If the cluster has attempted a backup before, assume that more are expected. Do so only once the feature
-        // level lets an admin confirm that backups are off, or the resulting problem could never be cleared.
+        // If the cluster has attempted a backup before, assume that more are expected. Assume this only at a feature
+        // level at which an admin can declare that backups are off. Below that level, an admin who turned backups off
+        // could never clear the "missing backup" problem.
         let has_results = cluster.has(feature::EXPECTED_BACKUPS)
             && (cluster.last_backup.is_some() || cluster.failed_backup.is_some());
         let stored = cluster.backup_expectation.map(|it| it.is_expected);

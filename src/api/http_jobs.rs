@@ -295,8 +295,8 @@ fn warnings_about_secrets(api: &Api, manifests: &[&wire::Manifest]) -> Vec<Warni
         let found = channel_warnings(api, tenant, &channel).into_iter();
         all.extend(found.map(|warning| format!("Channel/{name}: {}", warning.detail)));
     }
-    // Say that some channels went unchecked only if a checked channel has a warning. Otherwise users with many channels
-    // would see that message even when nothing is wrong, and could never get rid of it.
+    // Only the first `CHECKED_ITEMS_MAX` channels were checked. Mention the unchecked rest only if a checked channel
+    // has a warning. Otherwise, users with many channels would always get that message, even when nothing is wrong.
     let unchecked = if all.is_empty() { 0 } else { channels.count() };
     if unchecked > 0 {
         all.push(format!(

@@ -19,8 +19,9 @@ use punctual_wire::v1::DifferingSettings;
 /// The internal path at which the leader receives a node's settings. Only other nodes can reach it.
 pub(crate) const PATH: &str = "node-settings";
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often a node resends its settings to the leader even if they are unchanged. A leader that restarts forgets them.
-/// It can keep its Raft term, so the other nodes cannot detect the restart.
+/// How often a node resends its settings to the leader even if they are unchanged. This is needed because a leader
+/// loses the reported settings when it restarts. The other nodes cannot detect that restart if the Raft term stays the
+/// same.
 const REPEAT: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(3);
 
@@ -29,7 +30,7 @@ const DEADLINE: Duration = Duration::from_secs(3);
 pub struct NodeSettings {
     /// The settings that should be the same on every node, by configuration key. The value is `None` for an unset key.
     pub shared: BTreeMap<String, Option<String>>,
-    /// `None` if the node has no backup settings.
+    /// The backup settings that a joining node inherits from this node, or `None` if this node has none.
     pub backup: Option<InheritedBackup>,
     /// The configuration keys that are set on this node, but are not passed on to a joining node.
     pub left_out: Vec<String>,

@@ -1,9 +1,11 @@
-//! Finds out whether another copy of this cluster is running, as after a restore beside the original.
+//! Detects whether another copy of this cluster is running, for example because a backup was restored while the
+//! original cluster still runs.
 //!
 //! Invariants:
-//! 1. Only the restored cluster stops uploading backups. It recognises the original by the cluster id in its backup.
-//! 2. A cluster that is held after a restore does not announce itself, so a restore drill raises no problem in the
-//!    original.
+//! 1. If both are running, the restored cluster stops uploading backups and the original carries on. The restored
+//!    cluster recognises the original by the cluster id stored in the backup.
+//! 2. While a restored cluster is held, it does not tell the original that it exists. So testing a restore raises no
+//!    problem in the original.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -17,8 +19,9 @@ use punctual_base::time::Millis;
 use punctual_raft::net::LocalPeer;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// How long after a restore the original cluster's addresses are probed. Later they may belong to
-/// somebody else. If the original still responds, probing continues until it stops.
+/// For how long after a restore this cluster probes the original cluster's addresses. The time is limited because the
+/// addresses may later be given to somebody else. Probing goes on past this limit only while the original still
+/// responds.
 const WATCHED_FOR: Millis = Millis::days(30);
 
 #[derive(Default)]

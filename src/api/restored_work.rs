@@ -26,12 +26,13 @@ use punctual_wire::Instant;
 pub use punctual_wire::v1::RestoredWork;
 use punctual_wire::v1::{MissedRuns, UnfinishedChange, UnfinishedJobs};
 
-/// Maximum number of timers that are read from each `Level` (minute, hour, day, far) of the timer index.
+/// Maximum number of timers that are read from each of the timer index's four levels. A timer's level (minute, hour,
+/// day or far) depends on how far ahead it was set.
 const TIMERS_MAX: usize = 1_000_000;
 /// Maximum number of missed times that are counted for one schedule.
 const MISSED_MAX: u64 = 10_000;
-/// Maximum number of times that a schedule's firing is simulated, to count the missed runs that it would start. One
-/// firing starts up to 60 runs.
+/// To count the missed runs that a schedule would start, the leader's catch-up is simulated in rounds of up to 60 runs.
+/// This is the maximum number of rounds for one schedule.
 const FIRINGS_MAX: usize = 20;
 
 /// The parameters for listing a restored cluster's pending work. The times are on the cluster's replicated clock.
@@ -47,8 +48,8 @@ pub struct Listing {
 
 impl Listing {
     /// Lists the jobs, operations, plans and missed runs that the restored cluster would start. This blocks while it
-    /// reads the store. `memory` locks the in-memory state. It is a function so that the lock can be released during
-    /// each scan.
+    /// reads the store. Calling `memory` locks and returns the in-memory state. It is passed as a function so that the
+    /// lock need not be held while the store is scanned.
     ///
     /// # Errors
     /// Any fault from reading the store.

@@ -98,9 +98,9 @@ pub(crate) fn is_data_directory(path: &Path) -> bool {
     path.is_dir() && !path.join(NAME).exists() && matches!(NodeIdentity::read(path), Ok(Some(_)))
 }
 
-/// Fails if a data directory contains a symbolic link, unless the link is at the top level and points to a directory.
-/// Opening a data directory writes to its files, often as root, so a link could overwrite any file. The exception lets
-/// the state or the log be on another disk.
+/// Fails if a data directory contains a symbolic link. Opening a data directory writes to its files, often as root, so
+/// a link could redirect those writes to any file. A top-level link to a directory is allowed, so that the state or the
+/// log can be on another disk.
 fn reject_links(directory: &Path, is_top: bool) -> Result<(), Fault> {
     // Skip an unreadable directory, such as `lost+found`: the node cannot open files in it either.
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {

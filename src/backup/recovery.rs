@@ -132,8 +132,8 @@ pub fn belongs_to(path: &Path, authority: &Authority) -> bool {
 }
 
 /// Opens the backup in `path` for a restore without the recovery key. Such a restore keeps the node's own certificate
-/// authority, which is in `authority_file`. If that authority is set up to sign backups, this backup is rejected unless
-/// the authority signed it, because hosts will run the commands that it contains.
+/// authority, which is in `authority_file`. If that authority is set up to sign backups, the backup must have its
+/// signature. Otherwise a forged backup could make hosts run any command. A data directory needs no signature.
 ///
 /// # Errors
 /// A message with the cause and the fix.

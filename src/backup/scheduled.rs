@@ -97,8 +97,8 @@ struct BackupScheduler {
     /// When this leader noticed that the newest backup is on a node that was removed from the
     /// cluster.
     lost_since: Option<Timestamp>,
-    /// When this node got its recovery key. A new backup is due if the last one is older, because the key may not open
-    /// it. Reset to `None` once this node has attempted a backup.
+    /// When this node got its recovery key. If the last backup started before this time, the key may not open it, so a
+    /// new backup is due. Reset to `None` once this node has attempted a backup.
     key_written_at: Option<Timestamp>,
 }
 
@@ -180,9 +180,9 @@ impl BackupScheduler {
         is_wanted || self.must_replace_lost(now).await
     }
 
-    /// Whether to take a new backup because the newest one is on a node that was removed from the cluster. Returns
-    /// `true` only once that has lasted for `RETRY`, so that the backup does not slow a new node that is still copying
-    /// the state.
+    /// Whether to take a new backup because the newest one is on a node that was removed from the cluster. After
+    /// noticing that, it waits for `RETRY` before it returns `true`. A replacement node may still be copying the state,
+    /// and a backup would slow it down.
     async fn must_replace_lost(&mut self, now: Timestamp) -> bool {
         let Some(MissingBackup::OnRemovedNode { name, .. }) = missing(&self.api) else {
             self.lost_since = None;

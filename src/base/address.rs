@@ -1,8 +1,8 @@
-//! Splits addresses such as `jobs.example:7070` or `https://[::1]:7070`, and recognises this machine's hosts. It does no
-//! DNS lookups.
+//! Splits addresses such as `jobs.example:7070` or `https://[::1]:7070`, and recognises hosts that mean this machine,
+//! such as `localhost`. It does no DNS lookups.
 //!
-//! Invariant: the accepted spellings never change, because settings and security checks depend on them. A URL parser
-//! would reject some of them, such as `::1:7170`.
+//! Invariant: the accepted address formats never change, because settings and security checks depend on them. That
+//! rules out a standard URL parser, which would reject some of them, such as `::1:7170`.
 
 use std::net::{IpAddr, Ipv6Addr};
 

@@ -176,8 +176,8 @@ pub const HIDDEN_RESPONSES: Feature = Feature(6);
 /// Paused schedules, missing channels and restarted hung jobs are indexed. Alerts have a first line, and tenants can choose
 /// the recommended rules for them.
 pub const RECOMMENDED_ALERTS: Feature = Feature(6);
-/// The leader deletes its count of failed calls to an external scheduler (provider) once later calls for the same jobs
-/// have succeeded.
+/// The leader counts failed calls to each external scheduler (provider). From this level on, it deletes the count once
+/// later calls for the same jobs have succeeded.
 pub const STEPS_MADE_GOOD: Feature = Feature(7);
 /// Manifests can hold concurrency keys, circuit breakers, limits on logs and dead letters, and indexed labels.
 pub const MANAGED_SETTINGS: Feature = Feature(7);
@@ -186,11 +186,13 @@ pub const AUDITED_EDITS: Feature = Feature(7);
 /// The cluster remembers that it expects scheduled backups, and whether each backup was uploaded.
 pub const EXPECTED_BACKUPS: Feature = Feature(7);
 /// The cluster stores which problems each channel has been notified of, so that later messages report only what is new.
-/// To recognise what is new, each counter of failed jobs also stores the jobs' kinds and when the latest one ended.
+/// To tell new failures from reported ones, each counter of failed jobs also stores the jobs' kinds and when the latest
+/// job ended.
 pub const ALERT_NEWS: Feature = Feature(7);
-/// A token records who created it. A token that expired while in use is kept for a while, so that it can be reported.
+/// A token records who created it. If a token that clients still use expires, it is not deleted at once, so that its
+/// expiry can be reported as a problem.
 pub const TOKEN_RECORDS: Feature = Feature(7);
-/// A one-off job that workers keep postponing is added to the index from which problems are reported.
+/// A one-off job that workers keep postponing is added to the problem index, so that it can be reported as a problem.
 pub const POSTPONED_JOBS: Feature = Feature(7);
 /// A schedule can belong to a schedule group, and can have a key that identifies it within that group.
 pub const SCHEDULE_GROUPS: Feature = Feature(7);
@@ -204,21 +206,22 @@ pub const PROBLEM_RERUNS: Feature = Feature(8);
 pub const EXPECTED_UPLOADS: Feature = Feature(8);
 /// The cluster can permit a damaged node to repair itself.
 pub const SELF_REPAIR: Feature = Feature(8);
-/// Status codes are extracted from error messages in the same way for schedules, schedule groups and one-off jobs. An
-/// HTTP status after the word `error`, as in `error: 403`, also counts.
+/// HTTP statuses and other status codes are found in job errors in the same way for schedules, schedule groups and
+/// one-off jobs. A number from 400 to 599 after the word `error`, as in `error: 403`, also counts as a status.
 pub const ERROR_STATUSES: Feature = Feature(8);
 /// If a job in an external scheduler is newer than the cluster's record of it, as after a restore, the job is
 /// quarantined instead of overwritten.
 pub const NEWER_EXTERNAL_JOBS: Feature = Feature(8);
 /// A follower reports to the leader when it detects a second copy of this cluster.
 pub const OTHER_COPIES: Feature = Feature(8);
-/// The command that removes a completed schedule carries a flag: whether a user has acknowledged the problem, such as a
-/// failed run, that the schedule still has.
+/// A completed schedule can still have a problem, such as a failed run. The command that removes the schedule now says
+/// whether a user has acknowledged that problem.
 pub const ACKNOWLEDGED_REMOVALS: Feature = Feature(8);
 /// The cluster records its latest restore from a backup. A restore can hold the cluster, so that no job starts until an
 /// admin continues it.
 pub const RESTORE_RECORDS: Feature = Feature(8);
 /// A paused schedule records which bulk operation paused it, so that a bulk resume can undo exactly that operation.
 pub const BULK_PAUSES: Feature = Feature(8);
-/// Every node handles appends and snapshot chunks in their order of arrival, so the leader can have several in flight.
+/// Every node handles Raft append requests and snapshot chunks in the order in which they arrive. So the leader can
+/// send the next one without waiting for a response.
 pub const PIPELINED_REPLICATION: Feature = Feature(8);

@@ -270,8 +270,8 @@ words! {
         DailyReminder: "daily_reminder",
         /// Extends `problems` with the recommended rules, which include `daily_reminder`.
         Recommended: "recommended",
-        /// Extends `problems` with one daily message about all open problems, instead of a separate reminder for each
-        /// problem.
+        /// Used together with `problems`: sends one daily message about all open problems, instead of a separate
+        /// reminder for each problem.
         DailyDigest: "daily_digest",
     }
 

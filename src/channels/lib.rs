@@ -172,8 +172,8 @@ impl NotificationSender {
                 return email::send(delivery, &channel, &message, &id, reached).await;
             }
             ChannelType::PagerDuty => {
-                // PagerDuty pages nobody for an event that joins an open incident, so each message
-                // about new problems opens its own incident.
+                // PagerDuty alerts nobody when an event is added to an incident that is already open. So give each
+                // message about new problems a unique source, which makes PagerDuty open a new incident.
                 let source = match notification.problem_id() {
                     Some(punctual_model::alert::NEWS) => {
                         format!("{}/{}", notification.source, lease.execution_id)

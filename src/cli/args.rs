@@ -363,7 +363,7 @@ pub(super) enum CliCommand {
     /// Create, verify and restore backups.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Look at a restored cluster that is held, and let it continue.
+    /// Inspect a cluster that is on hold after a restore, and let it start jobs again.
     #[command(subcommand)]
     Restore(restore::RestoreCommand),
     /// Show when a schedule rule would fire, without saving it.

@@ -1,5 +1,5 @@
-//! Finds the directory in which a user's CLI processes share their write epoch. The epoch is the number in
-//! `X-Write-Epoch`, which lets the server reject a delayed write that a later one has overtaken.
+//! Finds the directory in which a user's CLI processes share their write epoch. The epoch is a counter that each write
+//! carries in `X-Write-Epoch`. It lets the server reject a delayed write that arrives after a newer one.
 //!
 //! The directory is under the system's temporary directory, because an epoch matters only while a request is in flight,
 //! and because services and containers often have no writable home.

@@ -47,7 +47,7 @@ export function submissionPath(tenant: string): string {
 
 /** The parts of a request beside its method and path. */
 export interface RequestParts extends CallParts {
-  /** Aborts the request. A write may still take effect, but not after a later write of this client. */
+  /** Aborts the request. An aborted write may still take effect, but never after a later write from this client. */
   signal?: AbortSignal;
 }
 
@@ -58,8 +58,8 @@ export class Client extends Calls {
   readonly #batcher: Batcher;
   readonly #timeout: number;
   /**
-   * True in Cloudflare Workers, where one caller cannot do I/O for another. Submissions then bypass the batcher's
-   * queue, because a queued submission may be sent by another caller.
+   * True in Cloudflare Workers, where the code that handles one incoming request cannot do I/O for another. Each job is
+   * then submitted directly, because the batcher could send it while handling a different incoming request.
    */
   readonly #isCallerBound = isCloudflare();
 

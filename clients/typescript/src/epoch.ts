@@ -15,8 +15,8 @@ export interface Attempt {
   readonly signal: AbortSignal | undefined;
   readonly began: number;
   /**
-   * If this attempt resends a rejected write: how many milliseconds writes of later epochs may wait for it. Otherwise
-   * 0.
+   * If this attempt resends a write that the server rejected for its outdated epoch, the client holds back writes of
+   * later epochs until the attempt ends, but for at most this many milliseconds. It is 0 for all other attempts.
    */
   readonly hold: number;
 }
@@ -35,7 +35,7 @@ export class WriteEpoch {
    * use, because some serverless runtimes allow no random numbers while a module loads.
    */
   #header: string | undefined;
-  /** The attempts of the current epoch that are in flight and have a signal. */
+  /** The write attempts of the current epoch that are in flight and that the caller can abort with an `AbortSignal`. */
   readonly #abortable = new Set<Attempt>();
   readonly #holding = new Set<Attempt>();
 
@@ -59,11 +59,12 @@ export class WriteEpoch {
   }
 
   /**
-   * Records an attempt's result, and starts a new epoch if a copy of the write may still reach the server.
+   * Records the result of an attempt to send a write. Starts a new epoch if a delayed copy of the request may still
+   * reach the server.
    *
-   * Returns 0, unless the server rejected the write because this client had moved to a later epoch. In that case,
-   * resend the write and pass the returned number to `begin` as `hold`. It is how many milliseconds newer writes may
-   * wait for the resend.
+   * A result of 0 needs no action. A positive result means that the server rejected the write because this client has
+   * since moved to a later epoch. Then resend the write, and pass the result to `begin` as `hold`: the maximum number
+   * of milliseconds for which newer writes wait for the resend.
    */
   finish(attempt: Attempt, response: HttpResponse | undefined, isCopied: boolean): number {
     this.#abortable.delete(attempt);

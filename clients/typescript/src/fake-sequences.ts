@@ -19,7 +19,7 @@ export class FakeSequences {
     job.state = "waiting";
   }
 
-  /** Returns the job at the front of `job`'s sequence, in a list. The list is empty if no job is ahead of `job`. */
+  /** Returns a list with one item, the first job of `job`'s sequence. The list is empty if no job is ahead of `job`. */
   firstBefore(job: RecordedJob): RecordedJob[] {
     const first = job.submission.sequence && this.lines.get(nameOf(job))?.[0];
     return first && first !== job ? [first] : [];

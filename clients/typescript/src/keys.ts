@@ -28,9 +28,9 @@ export class Keys {
   }
 
   /**
-   * Writes the concurrency keys' limits that the code declares to the server. Limits that already match are not
-   * written, so a token without the operator role works once the limits are in place. If a manifest manages a key, this
-   * throws, or only logs a warning if `log` is given.
+   * Sends the server the limits that the application declares for its concurrency keys. Limits that the server already
+   * has are not written again, so a token without the operator role works once the limits are in place. If a manifest
+   * manages a key whose limits differ, this logs a warning to `log`, or throws if there is no `log`.
    */
   async sync(signal?: AbortSignal, log?: Log): Promise<void> {
     for (const [key, limits] of this.#declared) {

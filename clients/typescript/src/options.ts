@@ -77,7 +77,9 @@ export interface EnqueueOptions extends JobOptions {
   uniqueKey?: string;
   /** If a waiting job has the same unique key, the new job replaces it. With `delay`, this debounces the task. */
   keepLatest?: boolean;
-  /** Limits debouncing by `keepLatest`: the job is due at most this long after the first of the repeated calls. */
+  /**
+   * Limits how long repeated `keepLatest` calls can postpone the job: it is due at most this long after the first call.
+   */
   maxWait?: Duration;
   /** Enqueueing again with this key within 24 hours returns the first job, even if it has finished. */
   idempotencyKey?: string;
@@ -193,8 +195,8 @@ export function errorClassesOf(retry: RetryPolicy | undefined): ErrorClass[] {
 }
 
 function retryOf({ retry: given, maxAttempts, backoff }: JobOptions): RetryPolicy | undefined {
-  // Do not send error classes to the server; only the worker checks them. Their minified names differ between builds,
-  // and could match other errors.
+  // Remove the error classes from `non_retryable` before it is sent to the server; only the worker checks them. A
+  // minifier names a class differently in each build, so the class's name could match an unrelated error.
   const classes: unknown[] = errorClassesOf(given);
   const retry =
     classes.length > 0 ? { ...given, non_retryable: given!.non_retryable!.filter((one) => !classes.includes(one)) } : given;

@@ -19,8 +19,8 @@ const REQUESTS_MAX = 16;
 const INTERVAL_MS = 200;
 const TRY_MS = 10_000;
 /**
- * How long the relay may keep starting requests for one batch of rows. This must be shorter than the time after which
- * the database disconnects an idle relay.
+ * The time limit for submitting one batch of outbox rows: after it, the relay starts no more requests for that batch.
+ * The relay's transaction is idle meanwhile, so this must be shorter than the database's timeout for idle transactions.
  */
 const SUBMIT_MS = 30_000;
 /**
@@ -79,9 +79,9 @@ export class Relay {
   readonly #log: Log;
   readonly #monitor: Monitor | undefined;
   /**
-   * The results of submissions that are not committed to the outbox table yet. The next transaction records them
-   * instead of submitting the rows again. Otherwise a batch that takes longer than the database's idle timeout would be
-   * resubmitted for ever.
+   * The results of outbox rows that were submitted in a transaction that has not committed. If that transaction fails,
+   * the next one records these results instead of submitting the rows again. Otherwise a batch so slow that the
+   * database always times out its transaction would be resubmitted for ever.
    */
   #unrecorded: Outcomes | undefined;
 
@@ -245,8 +245,8 @@ function withId(text: string, fields: Record<string, unknown>, id: string): stri
 }
 
 function retrySeconds(error: Error): number {
-  // Never retry a row whose execution id belongs to an existing job. The retry would succeed days later, once that job
-  // is deleted from the history, and would then run a duplicate.
+  // Never retry a row whose execution id belongs to an existing job. Days later, that job is deleted from the history
+  // and its id becomes free. A retry would then succeed, and run the job a second time.
   if (isIdConflict(error)) return NEVER_SECONDS;
   return error instanceof Unavailable ? 1 : 60;
 }

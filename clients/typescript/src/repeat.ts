@@ -29,7 +29,10 @@ export function repeatOf({ method, target }: { method: string; target: string })
   return repeat.kind === "hedged" && target.includes("wait_ms=") ? { ...repeat, kind: "poll" } : repeat;
 }
 
-/** Whether the server rejected a write because it has seen a later epoch. It rejects delayed copies too. */
+/**
+ * Whether the server rejected a write as outdated, because it has already seen a higher `X-Write-Epoch` from this
+ * client. The server will also reject any delayed copy of that write.
+ */
 export function isStale(response: HttpResponse): boolean {
   return response.status === 409 && response.text.includes('"stale_epoch"');
 }

@@ -14,7 +14,8 @@ import { warnOnce } from "./warnings.js";
 const KEY_BYTES_MAX = 512;
 const PAGE_SIZE = 1_000;
 /**
- * How many rows `scheduleMany` has in flight: enough to fill the batcher's requests, but far below `maxPendingBytes`.
+ * Maximum number of schedules that `scheduleMany` writes concurrently. It is enough to fill each batch request, and
+ * their total size stays far below the client's `maxPendingBytes` limit.
  */
 const ROWS_AT_ONCE = 4_000;
 const CHARACTERS_AT_ONCE = 8 << 20;
@@ -70,8 +71,8 @@ export interface Scheduled {
   scheduleId: string;
   outcome: ScheduleOutcome;
   /**
-   * The server's warnings about the schedule's rule. Each kind is also emitted as a Node.js process warning, once for
-   * each task.
+   * The server's warnings about the schedule's rule. The first time that a task gets a warning of a given type, it is
+   * also emitted as a Node.js process warning.
    */
   warnings: string[];
 }
@@ -152,8 +153,8 @@ export class KeyedSchedules {
     const [rule, others] = [this.#ruleOf(options), options.schedule && copyOf(options.schedule)];
     const overlap = options.overlap ? { ...others?.overlap, policy: options.overlap } : others?.overlap;
     const job = jobOf();
-    // Avoid an unhandled rejection: validation may fail while this call still waits for an earlier one with the same
-    // key.
+    // Avoid an unhandled rejection. `job` rejects if the task's arguments are invalid, but it is awaited only after
+    // earlier calls for the same schedule have finished.
     if (job instanceof Promise) job.catch(() => undefined);
     const { outcome, warnings } = await this.#inTurn(id, async () => {
       const { kind, queue, priority, payload, payload_types, retry, timeouts, concurrency_key, key_slots, labels, requires } =

@@ -18,8 +18,9 @@ const TIMER_MS_MAX = 2 ** 31 - 1;
 const SUBMISSION_PATH = /^\/v1\/tenants\/([^/]+)\/executions(?::batch)?(?:$|\?)/;
 
 /**
- * The names of the sequences to which a POST submits jobs, if any. Requests that share a name are sent in order. A
- * debounced job's unique key also counts as a name, because the server keeps whichever call arrives last.
+ * Returns the names of the sequences to which a POST request submits jobs, if any. The client sends requests that share
+ * a name in order. For a debounced job, its unique key is returned as the name. Order matters there too, because the
+ * server keeps only the submission that arrives last.
  */
 export function linesOf(path: string, body: unknown): string[] | undefined {
   if (!isObject(body) || !(body["sequence"] || body["items"] || body["unique"])) return undefined;
@@ -55,11 +56,13 @@ export interface Turn {
    * nothing.
    */
   leave(): void;
-  /** If sequences are strict, fails the calls behind this one. It also works after `leave`. */
+  /**
+   * With `strictSequences`, makes the later calls in this call's sequences fail. It can be called even after `leave`.
+   */
   fail(): void;
   /**
-   * Whether an earlier call in the sequence has failed, so that this call must fail too. Check this after `reached` has
-   * resolved, because that promise can no longer report the failure.
+   * Whether an earlier call in the sequence has failed, so that this call must fail too. The earlier call can fail
+   * after `reached` has resolved, when it is too late to reject that promise. So check this after awaiting `reached`.
    */
   followsGap(): boolean;
 }
@@ -82,12 +85,17 @@ interface Line {
   readonly name: string;
   /** The calls that may be sent now. */
   readonly going: Set<Place>;
-  /** The queued calls in order. Those before the index `next` no longer wait. */
+  /**
+   * The calls queued in this sequence, in order. Those at indexes below `next` have already had their turn or ended.
+   */
   waiting: Place[];
   next: number;
 }
 
-/** The waiting calls of each sequence, in order. A call joins all its sequences at once, so calls cannot deadlock. */
+/**
+ * Keeps a queue of waiting calls for each sequence. A call that submits to several sequences joins all their queues in
+ * one step. Any two calls thus have the same order in every queue, and cannot deadlock.
+ */
 export class Lines {
   readonly #lines = new Map<string, Line>();
   readonly #isStrict: boolean;
@@ -161,8 +169,8 @@ export class Lines {
         }
       }
     }
-    // Removing a call releases the next one in its sequence. So mark all the failed calls as over first, or one of them
-    // could be released and sent.
+    // Set `isOver` on all the failed calls before removing any of them. Removing a call lets the next one in its
+    // sequence be sent, and that must not happen to a call that has failed.
     const waiting = failed.slice(1).filter((place) => place.behind > 0);
     for (const place of waiting) place.isOver = true;
     for (const place of waiting) {

@@ -25,8 +25,9 @@ import { only, reportUnknown } from "./warnings.js";
 export const storedResults = new WeakMap<ParentResult, unknown>();
 
 /**
- * For each client, the queues that make the `enqueue` calls of a sequence reach the client in the order in which they
- * started. Without them, slow schema validation or middleware would let a later call overtake an earlier one.
+ * For each client, one queue per sequence. `enqueue` calls wait in it, so that they pass their jobs to the client in
+ * the order in which the calls started. Otherwise, slow schema validation or middleware would let a later call overtake
+ * an earlier one.
  */
 const handovers = new WeakMap<Client, Lines>();
 
@@ -411,8 +412,9 @@ async function endingTurn<T>(sending: Promise<T>, turn: Turn): Promise<T> {
   try {
     return await sending;
   } catch (error) {
-    // Fail the calls behind this one, unless the error is `sequence_gap`. In that case, an earlier call's failure has
-    // already failed them, and any newer calls may be the application's retries.
+    // Fail the later calls of this sequence too, unless the error is `sequence_gap`. That error means that an earlier
+    // call failed, which already failed all calls that were waiting then. Calls made since may be the application's
+    // retries, and must proceed.
     if (!(error instanceof Refused && error.code === "sequence_gap")) turn.fail();
     throw error;
   } finally {

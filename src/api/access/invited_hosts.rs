@@ -103,15 +103,16 @@ impl HostGuard {
         reject(queues.iter().find(|queue| self.denies(queue)), false)
     }
 
-    /// Stops a worker that uses one invited host's token from posing as another invited host. If web1's worker sends
-    /// the label `host=web2`, this changes it to the list `host=web2,web2`. The list matches the same jobs, but does
-    /// not identify the worker as web2. Workers whose token is not a host's keep the label, because applications run on
-    /// hosts too.
+    /// Stops a worker that uses one invited host's token from posing as another invited host. For example, if web1's
+    /// worker sends the label `host=web2`, this changes it to `host=web2,web2`. The worker still matches the same jobs,
+    /// but a label with a list of values does not identify a host. The label is not changed for a worker with any other
+    /// kind of token, because an application's worker may really run on web2.
     pub fn disown_host_label(&self, labels: &mut Labels) {
         let Some(name) = host::name_in(labels) else {
             return;
         };
-        // A host's token has the same name as the host's queue, so a token id can be looked up in `self.hosts`.
+        // `self.hosts` is keyed by the name of each host's queue. A host's token has that name too, so looking up the
+        // token's id shows whether the token belongs to a host.
         let mut ids = self.token.spec.parent.iter().chain([&self.token.id]);
         let own_tenant = ids.find_map(|id| self.hosts.get(id.as_str()));
         let named = self.hosts.get_key_value(host_queue(name).as_str());

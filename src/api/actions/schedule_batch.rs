@@ -134,8 +134,8 @@ async fn put_remaining(
         .iter()
         .any(|item| needless_writes::may_be_needless(batch, item))
     {
-        // A schedule that is unchanged or has ended may get its result from this node's state alone, without a log
-        // entry. So first make sure that this state is up to date.
+        // For a schedule that is unchanged or has ended, the response may come from this node's local state alone, with
+        // no write to the Raft log. So first make sure that the local state is up to date.
         api.consensus.read_barrier().await?;
     }
     let together: Arc<BTreeSet<String>> =
@@ -157,15 +157,17 @@ async fn put_remaining(
             }
         };
         let read = schedules::read_existing(api, batch.call, &put.tenant, &put.id)?;
-        // Only the first item with a given name may skip its write. A later one must see the first item's change, which
-        // is not in `read` yet.
+        // If the request names a schedule several times, do not skip an item once an earlier item is due to write that
+        // schedule. `read` does not include the earlier write yet, so it cannot show whether this item changes
+        // anything.
         let is_first = !names.contains(&put.id);
         if is_first && let Some(instead) = needless_writes::decide(api, batch, &mut put, &read)? {
             let result = match instead {
                 Instead::Nothing(outcome) => Ok(outcome),
                 Instead::Delete => {
-                    // Delete without the idempotency key. With the key, a retry would return the stored result of a
-                    // deletion. Without it, a retry finds no schedule and reports `skipped`, as this attempt does.
+                    // Delete without the idempotency key, so that a retried request also reports `skipped`: the retry
+                    // finds no schedule and skips the item. With the key, the retry would get the deletion's stored
+                    // result instead.
                     let purpose = put.purpose.with_key(None);
                     let deleted =
                         Box::pin(deletion::delete(api, batch, &purpose, put.id, None)).await;

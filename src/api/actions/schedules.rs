@@ -91,9 +91,9 @@ pub(super) fn read_existing(
     Ok((no, reader.schedule(no, id)?))
 }
 
-/// Whether the schedule has a due occurrence that must be fired or skipped before the schedule changes. Always `false`
-/// in a dry run and while the cluster is held after a restore, because nothing fires then. A dry run nevertheless shows
-/// a next time after that occurrence, as the real edit would.
+/// Whether the schedule has a due occurrence that must be fired or skipped before the schedule is edited. Always
+/// `false` in a dry run and while the cluster is held after a restore, because nothing fires then. The response to a
+/// dry run still treats the due occurrence as done: it shows a later next run, as a real edit would.
 pub fn is_due(api: &Api, call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
     call.dry_run.is_none()
         && status.next.is_some_and(|next| next.due_at <= now)
@@ -325,8 +325,8 @@ fn build_command(
             next: status.next,
         },
         Some((row, status, false)) => {
-            // A rule without future times is normally rejected. `has_ended` lifts that check for an edit that keeps the
-            // rule of a schedule that has already ended.
+            // A rule with no future run is normally rejected. It is allowed if the schedule has already ended and the
+            // edit does not change its rule. `has_ended` is true in that case.
             let is_of_plan = put.together.is_none();
             let has_ended = status.next.is_none()
                 && row.spec.rule == definition.spec.rule

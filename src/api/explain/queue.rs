@@ -181,9 +181,10 @@ impl QueueScan<'_> {
         reached.map(|(tenant, counts)| (tenant, counts.ready, counts.parked))
     }
 
-    /// Groups the waiting jobs by their requirements, largest group first, for the tenants that the caller can access.
-    /// Only a limited number of jobs is scanned. So the second list has a summary for each tenant whose parked jobs
-    /// (those waiting for a concurrency key) could not be grouped.
+    /// Describes the queue's waiting jobs, for the tenants that the caller can access. The first list groups the jobs
+    /// by what they need in order to start, largest group first. Only a limited number of jobs is scanned, so a
+    /// tenant's jobs that wait for a concurrency key may remain ungrouped. The second list has one summary for each
+    /// such tenant.
     fn groups(&self) -> Result<(Vec<GroupedJobs>, Vec<wire::WaitingWork>), Fault> {
         let by_tenant = Vec::from_iter(self.tenants().take(limits::EXPLAIN_TENANTS.longest()));
         let share = limits::EXPLAIN_READY.longest() / by_tenant.len().max(1);

@@ -49,7 +49,7 @@ fn is_value_of(name: &str, value: &str) -> bool {
         && (!value.contains('%') || percent_decode(value).is_some())
 }
 
-/// Splits `path` into the segments that follow each slash. They are so short that a plain loop is much faster than
+/// Splits `path` into the segments that follow each slash. Segments are short, so a plain loop is much faster here than
 /// `str::split`.
 fn segments(path: &str) -> impl Iterator<Item = &str> + Clone {
     let slash = |text: &str| text.bytes().position(|byte| byte == b'/');

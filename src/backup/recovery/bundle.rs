@@ -59,8 +59,9 @@ impl Bundle {
         };
         let mut named = bundle.config()?.files_read();
         named.retain(|(key, _)| key.is_restored());
-        // Add the paths in `backup.files` first, so that other files cannot use up the size limit. The node's periodic
-        // check counts only these paths, and a path that passes that check must fit here too.
+        // Add the paths in `backup.files` first, so that other files cannot use up the bundle's size limit. The node
+        // regularly checks that these paths alone fit in the limit, and a backup must not then leave them out for lack
+        // of space.
         named.sort_by_key(|(key, _)| key.path != "backup.files");
         for (_, path) in named {
             if let Err(why) = files::add(&mut bundle.files, &path)

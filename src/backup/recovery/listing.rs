@@ -9,9 +9,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub(super) const LISTING: &str = "LISTING";
 
-/// Returns the checkpoint's file list `original` with the `added` files in it. The list has a
-/// header, a sorted line for each file, and a checksum. The result's length depends only on the
-/// names and lengths of the added files.
+/// Returns `original`, the checkpoint's list of files, extended with the `added` files. The list has a header, one line
+/// for each file in sorted order, and a checksum. The length of the result depends on the names and sizes of the added
+/// files, but not on their content.
 pub(super) fn extended(original: &str, added: [(&str, &[u8]); 2]) -> Vec<u8> {
     let mut lines = original.lines();
     let (header, _checksum) = (lines.next().unwrap_or_default(), lines.next_back());

@@ -98,8 +98,8 @@ impl<'t> ItemParser<'t> {
 
     fn question(self) -> Result<CronItem, RuleError> {
         // A `?` in the month field usually means that an EventBridge expression is being parsed as six-field Unix cron,
-        // which shifts every field by one. So suggest the EventBridge dialect: replacing `?` with `*` would hide the
-        // shift.
+        // which shifts every field by one. So the error suggests the EventBridge dialect. If it only said to write `*`,
+        // the expression could then parse, but run at the wrong times.
         if self.field == CronField::Month {
             return Err(self.error(
                 "? is only for day of month and day of week: set the dialect to eventbridge if the fields run from minute to year, or else write *",

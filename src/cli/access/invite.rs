@@ -14,7 +14,7 @@ use punctual_wire::{CreateInvitation, NewInvitation, Role};
 /// The subcommands of `punctual invite`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum InviteCommand {
-    /// Print a link that signs a person in, in one browser for 30 days or in one laptop's CLI.
+    /// Print a sign-in link for a person. It signs in either one browser, for 30 days, or the CLI on one laptop.
     Person(Box<PersonArgs>),
     #[command(flatten)]
     Other(punctual_join::InviteCommand),
@@ -23,7 +23,8 @@ pub(crate) enum InviteCommand {
 /// The arguments of `punctual invite person`.
 #[derive(Debug, Args)]
 pub(crate) struct PersonArgs {
-    /// The person's name, shown in the audit log. For another link to somebody who was invited before, the name is enough.
+    /// The person's name, shown in the audit log. To make a new link for somebody who was invited before, give only the
+    /// name.
     name: String,
     /// Role: viewer, producer, worker, operator or admin. Repeatable.
     #[arg(long = "role", value_name = "ROLE", value_parser = role)]

@@ -40,7 +40,8 @@ Example: create a token for one team's applications, and save it in a file:
         #[arg(long, value_parser = span, value_name = "DURATION")]
         expires_in: Option<Duration>,
     },
-    /// Revoke a token and all tokens derived from it. New requests fail at once. Names the other tokens that its holder created.
+    /// Revoke a token and all tokens derived from it. New requests with them fail at once. Other tokens that were
+    /// created with this token stay valid, and are listed in a warning.
     Revoke {
         /// Token name.
         token: String,
@@ -58,8 +59,8 @@ pub(crate) struct CreateTokenArgs {
     roles: Vec<Role>,
     #[command(flatten)]
     scope: ScopeArgs,
-    /// Derive the token from the one that this command uses. It has at most the same permissions, ends when that token
-    /// ends, and expires after 12 hours by default.
+    /// Derive the new token from the token that you are using. The new token has at most the same permissions, stops
+    /// working when your token does, and expires after 12 hours by default.
     #[arg(long)]
     mint: bool,
 }

@@ -175,8 +175,8 @@ pub(super) fn check_manifests(manifests: &mut [Manifest], replaces: bool) -> Vec
             manifest.spec = Json::from_stored(spec.to_string().as_bytes());
         }
     }
-    // Limit the number of warnings only without `--hide-credentials`. With that flag, each remaining warning points to
-    // a file that the user must edit by hand.
+    // Without `--hide-credentials`, shorten a long list of warnings. With that flag, show them all: each is about a
+    // credential that could not be replaced, which the user must remove from the file by hand.
     if !replaces {
         shorten(&mut warnings, more_warnings);
     }

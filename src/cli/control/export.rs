@@ -62,11 +62,12 @@ pub(crate) struct ExportArgs {
         hide_default_value = true
     )]
     prefix: String,
-    /// Also write concurrency keys, circuit breakers, limits on logs and dead letters, and indexed labels. Without this,
-    /// they are only named. Tokens, invitations and throttles are never exported.
+    /// Also export concurrency keys, circuit breakers, limits on logs and dead letters, and indexed labels. Without
+    /// this flag, warnings only list them. Tokens, invitations and throttles are never exported.
     #[arg(long, conflicts_with = "provider")]
     all_settings: bool,
-    /// Leave out the schedules that an application, Celery's beat, `punctual cron` or an import declares.
+    /// Leave out the schedules that are defined elsewhere: by an application, Celery beat, `punctual cron` or an
+    /// import.
     #[arg(long, conflicts_with = "provider")]
     skip_declared: bool,
     /// Write a reference to a secret, ${NAME}, in place of each credential of a channel.
@@ -74,8 +75,8 @@ pub(crate) struct ExportArgs {
     hide_credentials: bool,
 }
 
-/// A schedule that belongs to an application or an imported file. That owner cannot change the schedule while a
-/// manifest manages it.
+/// A schedule that is defined by an application or an imported file, its `owner`. If the exported manifest is applied,
+/// the manifest takes the schedule over, and the owner can no longer change it.
 #[derive(serde::Serialize)]
 struct Declared {
     schedule: String,

@@ -185,8 +185,8 @@ pub(super) fn validate(dir: Option<&Path>, output: &Output) -> Result<Code, Fail
                 of_change(None, new, now, retention_of)
             }
         };
-        // Drop the warnings that depend on the stored schedule or on its queue's defaults. Only a
-        // plan can report those correctly.
+        // Drop the warnings that depend on the schedule stored on the server, or on its queue's defaults. This check
+        // sees only the local files, so only a plan can report those warnings correctly.
         found.retain(rule_warnings::is_known_to_released_plans);
         Some((name.name.as_str(), found))
     }));

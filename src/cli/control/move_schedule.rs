@@ -130,7 +130,8 @@ fn with_command_field(manifest: &Manifest, user: Option<&str>) -> Option<Manifes
         let overlap = spec.entry("overlap").or_insert_with(|| json!({}));
         let policy = overlap.as_object_mut()?.entry("policy");
         policy.or_insert_with(|| "allow".into());
-        // Remove the user labels from `requires`, because the server derives them from the field `command`.
+        // Remove the labels that select an operating system user from `requires`. The server adds them itself, based on
+        // the field `command`.
         if let Some(Value::Object(labels)) = spec.get_mut("requires") {
             labels.retain(|name, _| ![USER_LABEL, OWN_USER_LABEL.0].contains(&name.as_str()));
         }
@@ -144,8 +145,9 @@ fn with_command_field(manifest: &Manifest, user: Option<&str>) -> Option<Manifes
     })
 }
 
-/// Warns if no known worker can run the command of the schedule that is being moved. A failed run undoes the move only
-/// during the provider's `soak` period, before the original job is deleted, and a nightly job may not run that soon.
+/// Warns if no known worker can run the command of the schedule that is being moved. The automatic rollback may not
+/// catch this. A failed run undoes the move only during the provider's `soak` period, after which the original job is
+/// deleted, and a nightly job may not run within that period.
 async fn warn_without_worker(body: &CreatePlan, client: &Client, output: &Output) {
     // Rewrite the manifests to use the field `command`, because the server checks for a matching worker only for such
     // schedules.

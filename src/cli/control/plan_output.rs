@@ -196,8 +196,8 @@ fn markdown(plan: &Plan, context: &PlanPrintContext) -> Vec<String> {
         .iter()
         .chain(&context.manifest_warnings);
     let warnings = warnings.map(|it| (format!("! warning: {}", it.detail), false));
-    // Warnings come last, so that many of them cannot push a change out of the size-limited pull
-    // request comment.
+    // Put the warnings after the changes. A pull request comment has a size limit, and if the text must be cut,
+    // warnings should be lost instead of changes.
     for (line, is_of_plan) in of_plan.map(|line| (line, true)).chain(warnings) {
         let mut short: String = line
             .chars()

@@ -67,7 +67,7 @@ pub(crate) enum ExecutionCommand {
         /// Execution id.
         #[arg(required_unless_present = "sequence")]
         execution: Option<String>,
-        /// Cancel all unfinished executions of this sequence, and discard the dead letter that holds it.
+        /// Cancel all unfinished executions of this sequence. If a dead letter blocks the sequence, discard it.
         #[arg(long, value_name = "KEY", conflicts_with = "execution", value_parser = NonEmptyStringValueParser::new())]
         sequence: Option<String>,
         /// If it is running, revoke the lease immediately instead of asking the worker to stop.
@@ -133,13 +133,15 @@ pub(crate) struct SubmitArgs {
     /// Start only after all earlier executions with this sequence key have ended.
     #[arg(long, value_name = "KEY")]
     sequence: Option<String>,
-    /// What the sequence does if this job fails permanently: hold (default) until it is replayed or discarded, or continue.
+    /// What later jobs of the sequence do if this job fails permanently: `hold` (default) waits until this job is
+    /// replayed or discarded, and `continue` runs them anyway.
     #[arg(long, value_name = "POLICY", requires = "sequence")]
     on_failure: Option<String>,
     /// If an execution with the same unique key is still waiting, replace it. If one is running, run after it.
     #[arg(long, requires = "unique_key", conflicts_with_all = ["on_conflict", "lines", "payload_lines"])]
     keep_latest: bool,
-    /// With --keep-latest, each submission restarts the --delay. Postpone the job at most this long after the first one.
+    /// Limit how long --keep-latest can postpone the job. Each submission restarts the --delay, but the job is due at
+    /// most this long after the first submission.
     #[arg(long, value_name = "DURATION", requires = "keep_latest", value_parser = span,
           conflicts_with_all = ["on_conflict", "lines", "payload_lines"])]
     max_wait: Option<Duration>,

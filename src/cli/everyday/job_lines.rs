@@ -49,8 +49,8 @@ pub(crate) struct LinesArgs {
     /// flags supply the top-level fields that it omits. `-` is standard input.
     #[arg(long, value_name = "FILE", group = "job_lines", conflicts_with = "id")]
     lines: Option<PathBuf>,
-    /// With --lines or --payload-lines: skip the lines that a run with this key has added in the last 24 hours. A run that
-    /// stops early prints its key.
+    /// With --lines or --payload-lines: skip the lines that an earlier command with this key added in the last 24
+    /// hours. If a command stops early, it prints its key, so that you can continue with this option.
     #[arg(long, value_name = "KEY", requires = "job_lines", value_parser = NonEmptyStringValueParser::new())]
     idempotency_key: Option<String>,
 }
@@ -60,8 +60,8 @@ impl LinesArgs {
         self.lines.is_some() || self.payload_lines.is_some()
     }
 
-    /// Returns one job for each line of the file, or `defaults` as the only job if there is no
-    /// file. `has_file` says that some defaults come from `--file`.
+    /// Returns one job for each line of the file given with `--lines` or `--payload-lines`. Without such a file,
+    /// `defaults` is the only job. `has_file` is true if some of `defaults` came from the separate option `--file`.
     pub(crate) fn jobs(
         &self,
         defaults: &Body,
@@ -153,7 +153,7 @@ pub(crate) struct Target<'a> {
 #[derive(Default, Serialize)]
 struct AddJobsSummary {
     added: usize,
-    /// Jobs whose id or unique key belongs to an execution that already exists. They do not join a batch.
+    /// The number of jobs whose id or unique key belongs to an existing execution. These jobs are not added to a batch.
     existing: usize,
     /// The number of lines that an earlier run of the command already added. `None` without `--idempotency-key`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -331,7 +331,8 @@ async fn check_form(
         let jobs = Vec::from_iter(*jobs);
         match target.submit(&jobs, client).await {
             Ok(_) => {}
-            // Ignore this error: the request is valid, and only its dry run needs too much of the server's memory.
+            // The server rejected only the dry run, because simulating this request needs too much memory. The real
+            // request can still succeed, so ignore the error.
             Err(Error::Problem(it)) if it.errors.iter().any(|at| at.pointer == "query:dry_run") => {
             }
             Err(error) => {

@@ -66,8 +66,9 @@ pub(super) async fn create(
     };
     let (now, mut commands) = (api.leader.now().shown(), CommandBuilder::default());
     let mut items: Vec<_> = items.into_iter().enumerate().collect();
-    // Sort the schedules that have a key by time zone, to make the command smaller. Consecutive schedules with the same
-    // definition share one copy of it, and per-user definitions mostly differ only in their time zone.
+    // Sort the schedules that have a `schedule_key` by time zone, to make the command smaller. The command stores a
+    // definition only once for consecutive schedules that share it. Such schedules are typically one per user, and
+    // mostly differ only in their time zone, so sorting puts equal definitions next to each other.
     items.sort_by_cached_key(|(_, it)| {
         it.schedule_key
             .as_ref()

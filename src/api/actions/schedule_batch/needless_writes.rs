@@ -28,9 +28,11 @@ pub(super) enum Instead {
 
 const SKIPPED: Instead = Instead::Nothing(ItemOutcome::Skipped);
 
-/// Whether it may be possible to skip writing the item: it has a schedule key and so may be skipped if unchanged, or
-/// its rule may have ended. An item without a schedule key is written even if unchanged, so that its idempotency key is
-/// stored, as for a `PUT`.
+/// Whether this batch item might need no write. That is possible in two cases:
+/// - It has a `schedule_key`, and so is skipped if it is unchanged.
+/// - Its rule may have ended, and the request asks to skip ended schedules.
+///
+/// An unchanged item without a `schedule_key` is still written, so that its idempotency key is stored, as for a `PUT`.
 pub(super) fn may_be_needless(batch: &BatchContext<'_>, item: &v1::Schedule) -> bool {
     item.schedule_key.is_some() || may_be_over(batch, &item.rule)
 }
@@ -91,8 +93,9 @@ pub(super) fn decide(
         .as_ref()
         .filter(|new| new.spec.rule == row.spec.rule)
     {
-        // The stored schedule may have completed, so it can be removed at any moment. Make the write conditional on its
-        // revision. Otherwise the write could recreate the removed schedule, which would run again.
+        // If the rule has ended, the stored schedule may have completed, and the leader can remove it at any moment. So
+        // write only if the stored revision still exists. Otherwise the write could recreate a schedule that was just
+        // removed, and it would run again.
         if item.is_over && put.expect == Expect::Any {
             put.expect = Expect::Revision(row.revision);
         }
@@ -134,8 +137,8 @@ impl Item {
         let (ids, now) = ((&put.tenant, &put.id), api.leader.now().shown());
         let new = match define(api, ids, calendars, body.clone(), present.as_ref(), now) {
             Ok(new) if check_queues(batch.call, &new).is_ok() => Some(new),
-            // An interval rule starts when it is written, which may be after its `end_at`. Treat
-            // that as ended, and not as invalid.
+            // An interval rule starts counting when the schedule is saved. If its `end_at` has already passed by then,
+            // validation fails because the rule has no run. Treat such a rule as ended instead of invalid.
             Err(error)
                 if has_no_times(&error) && body.rule.end_at.is_some_and(|end| end.0 <= now) =>
             {
@@ -158,8 +161,8 @@ impl Item {
         if may_still_run {
             return self.is_over.then_some(Instead::Delete);
         }
-        // The rule of a one-time schedule can differ while its instant stays the same, such as by a new time zone. The
-        // schedule has already run at that instant, so it must not run again.
+        // An edit can change a one-time rule without changing the instant at which it fires, for example by changing
+        // only the time zone. The schedule has already run at that instant, so it must not run again.
         let has_run = matches!(row.spec.rule.when, When::At(_))
             && self
                 .new

@@ -5,8 +5,8 @@ use super::{Added, FIRST_LEVEL};
 /// The entries of `rows` that extend the struct or enum variant named by `to` and `variant`.
 #[inline]
 fn of<'a>(rows: &'a [Added], to: &'a str, variant: &'a str) -> impl Iterator<Item = &'a Added> {
-    // `variant` is empty for a struct. Avoid `==` in that case, because it would pass the empty string's dangling
-    // pointer to `memcmp`, which is then slow with AVX-512.
+    // `variant` is empty for a struct. Test that case with `is_empty` instead of `==`, for speed: `==` calls `memcmp`,
+    // whose AVX-512 version is slow when it is given an empty string's dangling pointer.
     let is_variant = move |name: &str| match variant.is_empty() {
         true => name.is_empty(),
         false => name == variant,

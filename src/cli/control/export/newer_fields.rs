@@ -21,8 +21,8 @@ pub(super) struct NewerFields {
     /// Whether `--hide-credentials` was given. If so, a channel's unknown fields are left out, because they may hold
     /// credentials.
     hides_credentials: bool,
-    /// The resources that have each unknown field. The map's key is the field's path, and whether the field was written
-    /// to the exported files.
+    /// Maps each unknown field to the names of the resources that have it. The key is `(path of the field, whether the
+    /// field was written to the exported files)`.
     found: BTreeMap<(String, bool), BTreeSet<String>>,
 }
 
@@ -105,8 +105,8 @@ impl NewerFields {
                 )));
             }
         };
-        // Ignore `status` fields. The server sends one with a circuit breaker, but it is not a
-        // setting.
+        // Do not treat `status` as an unknown setting. The server includes it in a circuit breaker, but it only reports
+        // the breaker's current state.
         unknown.retain(|path| !path.iter().any(|name| name == "status"));
         if unknown.is_empty() {
             return Ok(canonical);

@@ -40,8 +40,7 @@ pub(super) struct SettingsExport<'a> {
 pub(super) struct LeftOut {
     resource: String,
     field: String,
-    /// If the setting was left out because a collection of manifests already manages the resource, that collection's
-    /// name.
+    /// The collection of manifests that already manages the resource, if that is why the setting was not exported.
     collection: Option<String>,
 }
 
@@ -119,8 +118,7 @@ impl SettingsExport<'_> {
             owners
                 .extend(items.filter_map(|it| Some(ResourceName::new(kind, it[field].as_str()?))));
         }
-        // Keep every tenant, because the export may include a tenant's concurrency keys without the
-        // tenant itself.
+        // Read the settings of every tenant, even one that is not being exported, because its concurrency keys may be.
         owners.retain(|name| name.kind == ResourceKind::Tenant || self.covers(name));
         for chunk in owners.chunks(READ_AT_ONCE) {
             let read = try_join_all(chunk.iter().map(|name| self.read_one(name))).await?;

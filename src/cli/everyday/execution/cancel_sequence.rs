@@ -49,8 +49,8 @@ async fn cancel_all(
     summary: &mut Summary,
 ) -> Result<(), Failure> {
     let listed = members(key, client).await?;
-    // Find the dead letter that blocks the sequence. Retention may have deleted it from the list, so take its id from
-    // the server's explanation of why the first job is waiting.
+    // Find the dead letter that blocks the sequence. It is missing from `listed` if its retention period has passed,
+    // although it still blocks. So get its id by asking the server to explain why the first job is waiting.
     let mut holder = match listed.first() {
         Some((first, ExecutionState::Waiting)) => {
             let gates = client.explain_execution(first).await?.value.gates;
@@ -77,8 +77,9 @@ async fn cancel_all(
     drop(progress);
     summary.already_final = listed.len() - summary.cancelled - summary.requested;
     if has_dead_letter {
-        // Read the sequence again to find the dead letter that blocks it now. The first job may
-        // have failed meanwhile, and a dead letter with `on_failure: continue` blocks nothing.
+        // Some job was a dead letter, so read the sequence again to see whether one blocks it now. The earlier list
+        // cannot tell: the first job may have failed since then, and a dead letter with `on_failure: continue` does not
+        // block its sequence.
         let first = members(key, client).await?.into_iter().next();
         let first = first.filter(|(_, state)| *state == ExecutionState::DeadLettered);
         holder = first.map(|(id, _)| id);

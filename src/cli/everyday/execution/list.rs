@@ -17,7 +17,7 @@ pub(crate) struct ListExecutionsArgs {
     /// Filter by schedule.
     #[arg(long)]
     schedule: Option<String>,
-    /// List this sequence in order: the dead letter that holds it, if any, and then its unfinished executions.
+    /// List this sequence in order: the dead letter that blocks it, if any, and then its unfinished executions.
     #[arg(long, value_name = "KEY")]
     sequence: Option<String>,
     /// Only dead letters in this group, as shown by `execution dead-letters`.
