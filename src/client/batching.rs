@@ -72,8 +72,8 @@ impl Drop for Waiter {
 }
 
 impl QueuedSubmission {
-    /// Records that this submission is sent in the request of `attempt`. Returns `false` if its
-    /// caller has given up.
+    /// Records that `attempt`, one try at sending a batch request, includes this submission. Returns `false` if the
+    /// submission's caller has already stopped waiting for it.
     fn joins(&self, attempt: &Arc<Attempt>) -> bool {
         let mut progress = self.progress.lock();
         let is_wanted = !matches!(*progress, Progress::Abandoned);

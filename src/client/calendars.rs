@@ -57,8 +57,8 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// Creates or replaces a calendar. `body` is a [`Calendar`] or JSON of that form. A dry run lists the runs whose
-    /// times would change, starting at `cursor`.
+    /// Creates or replaces a calendar. `body` is a [`Calendar`] or JSON of that form. A dry run lists the scheduled
+    /// runs whose times would change, and `cursor` selects the page of that list.
     ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request`; 412 `revision_mismatch` when the body has another revision.

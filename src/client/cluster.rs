@@ -103,7 +103,8 @@ impl Client {
             .await
     }
 
-    /// Acknowledges the problems that match a filter. If the response has `more`, call it again.
+    /// Acknowledges the problems that match a filter. If the response's `more` is above zero, matching problems remain,
+    /// so call it again.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `tenant_not_found`; 422 if the request has no filter and lacks `all`.
@@ -165,7 +166,8 @@ impl Client {
             .await
     }
 
-    /// Confirms that scheduled backups were switched off on purpose, so that missing ones are no longer a problem.
+    /// Confirms that scheduled backups were switched off on purpose, so that missing backups are no longer reported as
+    /// a problem.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -206,7 +208,8 @@ impl Client {
             .await
     }
 
-    /// Confirms that uploads of backups were switched off on purpose, so that missing ones are no longer a problem.
+    /// Confirms that uploads of backups were switched off on purpose, so that missing uploads are no longer reported as
+    /// a problem.
     ///
     /// # Errors
     /// As [`Client::call`].

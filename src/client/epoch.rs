@@ -25,8 +25,8 @@ mod directory;
 pub(super) use directory::FindDirectory;
 use directory::Marker;
 
-/// The base of the time limit for which newer writes wait while a write that was rejected with `stale_epoch` is resent.
-/// The limit is this duration plus twice the duration of the rejected attempt.
+/// While a write that was rejected with `stale_epoch` is being resent, newer writes wait for it. They wait at most this
+/// duration plus twice the time that the rejected attempt took.
 const PRIORITY_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,8 +61,9 @@ impl Epoch {
         }
     }
 
-    /// Switches to a new client id if the server rejected the current epoch as stale. That happens only if another
-    /// client uses the same id and has a later epoch, for example because both were restored from one machine snapshot.
+    /// Switches to a new client id if `rejection` says that this client's current epoch is stale. A client's newest
+    /// epoch can only be stale if another client uses the same id and has a later epoch, for example because both were
+    /// restored from one machine snapshot.
     fn replace_if_rejected(&mut self, rejection: Option<&Rejection>) {
         if rejection.is_some_and(|it| it.epoch == *self) {
             *self = Self::of_new_client();
@@ -112,9 +113,9 @@ impl WriteEpoch {
         Arc::new(Self { state, directory })
     }
 
-    /// Starts an attempt at a write in the current epoch. Pass `rejection` when resending a rejected write, so that
-    /// writes of later epochs wait for it. The attempt may itself wait for other resent writes, for at most half of the
-    /// time until `deadline`.
+    /// Starts an attempt at a write in the current epoch. When resending a write that the server rejected as stale,
+    /// pass its `rejection`, which makes the writes of later epochs wait for this one. If writes of an earlier epoch
+    /// are being resent, this call first waits for them, for at most half of the time left until `deadline`.
     pub(super) async fn begin(
         self: &Arc<Self>,
         rejection: Option<&Rejection>,
@@ -231,8 +232,8 @@ impl Attempt {
         self.is_settled.store(true, Ordering::Release);
     }
 
-    /// Gives up on this attempt. If its request may still arrive, ends the epoch, so that the request cannot undo a
-    /// later write.
+    /// Gives up on this attempt. If its request may still reach the server, the client moves to a new epoch, so that
+    /// the late request cannot undo a later write.
     pub(super) fn abandon(&self) {
         if !self.is_settled.load(Ordering::Acquire) {
             self.client.state.lock().current.end(&self.epoch);

@@ -147,9 +147,9 @@ impl V1<'_> {
         self.submit_latest_within(body, None, dry_run).await
     }
 
-    /// Like [`V1::submit_latest`], in which each submission replaces the waiting job and restarts the `delay`.
-    /// `max_wait` limits that postponement: the job is due at most `max_wait` after the first submission that was
-    /// replaced.
+    /// Like [`V1::submit_latest`], but limits how long the job can be postponed. Each submission replaces the waiting
+    /// job and restarts its `delay`. With `max_wait`, the job is due at most that long after the first of those
+    /// submissions.
     ///
     /// # Errors
     /// As [`V1::submit_execution`].

@@ -165,8 +165,8 @@ pub struct Client {
     has_long_retries: bool,
     /// Batches concurrent submissions. It is `None` after [`Client::without_batching`].
     batcher: Option<Arc<batching::Batcher>>,
-    /// Keeps submissions to a sequence in order. It is `None` in the internal clone that sends a
-    /// submission which has already waited for its turn.
+    /// Makes each submission to a sequence wait for the earlier ones. Once a submission has finished waiting, it is
+    /// sent through a clone of the client in which this is `None`, so that it does not wait again.
     sequences: Option<Arc<sequences::Sequences>>,
     /// See [`Client::with_strict_sequences`].
     has_strict_sequences: bool,

@@ -60,8 +60,8 @@ pub(super) fn is_stale(response: &Response) -> bool {
     response.status == 409 && mentions(response, "\"stale_epoch\"")
 }
 
-/// Whether the server rejected a write, or one of its items, for a reason other than `stale_epoch`. The server does not
-/// remember such errors, so a delayed duplicate of the request could still succeed.
+/// Whether the server rejected a write, or an item of a batch, for a reason other than `stale_epoch`. Such a rejection
+/// is not final if the request was sent twice: the server keeps no record of it, so the other copy could still succeed.
 pub(super) fn is_rejection(response: &Response) -> bool {
     !is_stale(response) && (response.status >= 300 || mentions(response, "\"problem\":{"))
 }

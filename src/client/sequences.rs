@@ -6,8 +6,8 @@
 //!    that awaits its futures in another order.
 //! 2. Only the call at the front of a queue is sent, and it stays there through all retries. Calls of different
 //!    sequences do not wait for each other, so they still share batch requests.
-//! 3. A call that fails or is dropped ends its write epoch before it leaves the queue. The server therefore stores its
-//!    job before the next call's job, or never.
+//! 3. A call that fails or is dropped starts a new write epoch before it leaves the queue, and the server rejects a
+//!    request from an older epoch than it has seen. So the call's job is stored before the next call's job, or never.
 //! 4. A call that submits to several sequences joins all their queues at once, so two calls cannot deadlock.
 //! 5. With `with_strict_sequences`, a call that leaves the queue without success also fails all calls behind it.
 
@@ -53,8 +53,9 @@ impl Place {
     pub(super) async fn leave(mut self, has_succeeded: bool) {
         self.leaves_gap &= !has_succeeded;
         if self.leaves_gap {
-            // Yield, so that the other calls of the same `join_all` can queue behind this failed call and fail too.
-            // They may not have been polled yet, because a call with invalid arguments fails at its first poll.
+            // Yield before leaving the queues, so that the caller's other submissions (in a `join_all`, for example)
+            // can queue behind this failed one and fail with it. If this one failed at its first poll, because of
+            // invalid arguments, the others have not been polled yet.
             tokio::task::yield_now().await;
         }
     }
@@ -100,8 +101,8 @@ impl Drop for Place {
             if calls.is_empty() {
                 state.calls.remove(key);
             } else if let Some(wake) = calls.values_mut().next().and_then(Option::take) {
-                // Wake the next call. Sending fails if that call is being dropped, which is harmless: dropping its
-                // `Place` wakes the call after it.
+                // Wake the next waiting submission. `send` fails if that submission is being dropped. That is harmless,
+                // because dropping its `Place` wakes the submission after it.
                 let _caller_gone = wake.send(());
             }
         }

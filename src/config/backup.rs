@@ -9,7 +9,8 @@ use super::toml_values::{count, list, list_of, path_of, plain, quoted, span, spa
 use punctual_base::rule::{RuleSpec, When};
 use punctual_calendar::{CompiledRule, ZoneData};
 
-/// A file beside the configuration file. Its `[backup]` table applies unless the configuration file has one.
+/// The name of an optional file in the configuration file's directory. Its `[backup]` table is used if the
+/// configuration file has no `[backup]` table of its own.
 pub const BACKUP_DEFAULTS: &str = "backup-defaults.toml";
 /// The backup directory that the package creates.
 pub const PACKAGED_BACKUPS: &str = "/var/backups/punctual";
@@ -27,7 +28,7 @@ pub struct BackupConfig {
     pub command: Vec<String>,
     /// The time limit of one backup, including the command.
     pub timeout: Duration,
-    /// Further files and directories that a complete backup holds.
+    /// Extra files and directories to include in a complete backup.
     pub files: Vec<PathBuf>,
 }
 

@@ -6,12 +6,12 @@ use super::keys::{Files, Key, keys};
 use super::{Environment, ServeConfig};
 
 impl ServeConfig {
-    /// The settings that differ from their defaults, one dotted key on each line, with absolute paths. It includes the
-    /// proxy's password, so it is a secret.
+    /// Returns the settings that differ from their defaults, as TOML with one dotted key on each line and with absolute
+    /// paths. Keep the result secret, because it includes the proxy's password.
     #[must_use]
     pub fn changed_settings(&self) -> String {
-        // Compare with the defaults for this machine's memory, so that sizes derived from it are
-        // left out. They may not fit another machine.
+        // Some default sizes depend on the machine's memory. Compute them for this machine, so that they count as
+        // unchanged and are not exported. They may not suit another machine.
         let mut defaults = Self::default();
         let environment = Environment {
             memory_limit: self.memory_budget,
@@ -42,7 +42,8 @@ impl ServeConfig {
     }
 }
 
-/// Follows symbolic links only to remove `..`, because a link's target may change.
+/// Makes `path` absolute. Symbolic links are kept, because their targets may change later. The exception is a path that
+/// contains `..`, which can only be removed by resolving the links.
 fn absolute(path: &Path) -> std::io::Result<PathBuf> {
     match path.components().any(|it| it == Component::ParentDir) {
         true => path.canonicalize(),

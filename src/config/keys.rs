@@ -80,7 +80,7 @@ pub(super) const fn key(path: &'static str, doc: &'static [&'static str]) -> Key
     }
 }
 
-/// A key of 0.2.0 that must be the same on all nodes.
+/// Defines a configuration key that must have the same value on all nodes. Its `since` version defaults to 0.2.0.
 pub(super) const fn shared(path: &'static str, doc: &'static [&'static str]) -> Key {
     Key {
         scope: Scope::Cluster,
@@ -461,8 +461,8 @@ const TOP: &[Key] = &[
     Key {
         default: "false",
         range: "true, false",
-        // Never restore this setting. It may have been on briefly during the backup, to replace a
-        // lost token, while only the old node's `listen` address protected it.
+        // A restore must never bring back `insecure_no_auth`. The backup may date from a moment when it was on, to
+        // replace a lost token. The old node's `listen` address may have made that safe, but the new node's may not.
         owner: Owner::Machine,
         set: |c, v| boolean(v).map(|b| c.insecure_no_auth = b),
         get: |c| plain(c.insecure_no_auth),

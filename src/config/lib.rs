@@ -84,7 +84,8 @@ pub struct ServeConfig {
     pub api_hosts: Vec<String>,
     /// The API's certificate. Without one, the API uses plain HTTP.
     pub tls: TlsConfig,
-    /// With `authority_file`: an additional certificate for the API port, for the name in `console_url`.
+    /// An additional certificate that the API port presents for the host name in `console_url`. It is for a node that
+    /// otherwise signs its own certificates with `authority_file`.
     pub console_tls: TlsConfig,
     /// The certificate for connections between nodes. Without one, they use plain TCP.
     pub peer_tls: TlsConfig,
@@ -100,7 +101,7 @@ pub struct ServeConfig {
     pub feature_level_max: Option<u16>,
     /// How long ended plans and deleted resources are kept. `None` limits them only by number.
     pub purge_after: Option<Duration>,
-    /// Maximum number of additional queues that get their own metric series while they have work.
+    /// How many queues with work get their own metric series, in addition to the 100 oldest queues.
     pub metrics_busy_queues_max: u32,
     /// All nodes of the cluster, including this one. Empty for a single node.
     pub peers: Vec<PeerConfig>,
@@ -108,7 +109,7 @@ pub struct ServeConfig {
     pub join: bool,
     /// Whether a node that restarts with an empty disk becomes a voter again automatically.
     pub auto_replace: bool,
-    /// Whether a damaged node sets its data aside and rejoins.
+    /// Whether a node that finds its data damaged sets that data aside and copies the state from the cluster again.
     pub auto_repair: bool,
     /// Whether a node in `peers` that is not yet a member joins the running cluster automatically.
     pub auto_join: bool,
@@ -480,7 +481,8 @@ impl ServeConfig {
         Vec::new()
     }
 
-    /// The default backup directory of a node that was set up without the package.
+    /// The directory `backups` next to the data directory. It is the default backup directory if Punctual was not
+    /// installed from the operating system package.
     #[must_use]
     pub fn backups_beside_data(&self) -> PathBuf {
         self.data_dir.with_file_name("backups")
@@ -496,7 +498,8 @@ impl ServeConfig {
         own.map_or_else(|| self.listen_url(), |p| p.api_url.clone())
     }
 
-    /// The name for which the node presents `[console_tls]`, if that is set.
+    /// The host name in `console_url`, for which the node presents the `[console_tls]` certificate. `None` if no such
+    /// certificate is configured.
     #[must_use]
     pub fn console_tls_name(&self) -> Option<&str> {
         self.console_tls.certificate_file.as_ref()?;

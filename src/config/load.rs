@@ -51,7 +51,8 @@ impl Setting {
     }
 }
 
-/// Takes `[backup]` from the file at `path`, if it exists. Returns the source of each of its keys.
+/// Replaces `config.backup` with the `[backup]` table of the file at `path`, if that file exists. Returns the file and
+/// line in which each of the table's keys is set.
 fn inherit_backup(path: &Path, config: &mut ServeConfig) -> Result<KeySources, ConfigError> {
     if !path.exists() {
         return Ok(KeySources::new());

@@ -14,8 +14,8 @@ use super::{PeerConfig, ServeConfig};
 
 /// The key of the list of nodes.
 pub(super) const PEERS: &str = "peers";
-/// The name of the `[backup]` section. The reader records whether it is present, because even an
-/// empty one replaces the inherited backup settings.
+/// The name of the `[backup]` section. The parser records whether a configuration file has this section, because even
+/// an empty one overrides the settings in `backup-defaults.toml`.
 pub(super) const BACKUP: &str = "backup";
 
 /// One configuration error, with its position and how to fix it.

@@ -43,8 +43,8 @@ const REVISION: &str = "if-match";
 const FLAGS: [&str; 2] = ["/force", "/resume"];
 const KEY: &str = "idempotency-key";
 const TRY: &str = "try";
-/// The value of the form field [`TRY`] that requests only the preview of the schedule's rule. The page's script sends
-/// it.
+/// If the form field [`TRY`] has this value, the server returns only the preview of the schedule's rule. The page's
+/// script sends such requests while the user types.
 const ONLY_RULE: &str = "rule";
 /// The name prefix of the hidden input that holds a field's stored value as of when the form was rendered.
 const BEFORE: &str = "before:";
@@ -154,8 +154,8 @@ struct FormPage<'a> {
     repeats_alerts: bool,
     may_add_host: bool,
     is_channel: bool,
-    /// The name of the channel that this form has already saved. `channel_fault` says what is wrong
-    /// with it.
+    /// The name of the notification channel that an earlier submission of this form saved. The form is shown again if
+    /// checking that channel failed, with the error in `channel_fault`.
     saved: &'a str,
     channel_fault: Option<String>,
 }
@@ -200,8 +200,8 @@ impl FormPage<'_> {
         Some(self.rule.as_ref()?.error()?.detail)
     }
 
-    /// After an edit conflict, the stored rule that saving again would overwrite. It is shown
-    /// separately, because the rule's own input can be hidden.
+    /// After an edit conflict, returns the schedule's stored rule if saving again would overwrite it. The page shows
+    /// this rule separately, because the input that would normally show it can be hidden.
     fn overwritten_rule(&self) -> Option<String> {
         self.problem.as_ref().filter(|it| it.status == 412)?;
         let mut rules = self.inputs.iter().filter(|it| it.field.is_rule());

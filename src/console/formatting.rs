@@ -120,8 +120,8 @@ impl Prose {
         Self::of_words(text, |word| in_utc(word).or_else(|| as_local(word)))
     }
 
-    /// Formats an error message, which can quote user input or give an example. To leave those as written, it converts
-    /// only timestamps in the API's own form, with milliseconds.
+    /// Formats an error message. It converts only timestamps with milliseconds, which is how the API writes its own.
+    /// Other timestamps may be quoted user input or an example, so they stay as written.
     pub(crate) fn quoting(text: &str) -> Self {
         let is_own = |word: &str| word.find('Z') == Some("2027-03-01T09:00:00.000".len());
         Self::of_words(text, |word| in_utc(word).filter(|_| is_own(word)))
@@ -187,7 +187,8 @@ fn element_until(word: &str, last: usize) -> Option<String> {
     Some(format!("{time}{}", HtmlEscaped(rest)))
 }
 
-/// Formats a word that starts with a local time, and drops its offset and zone.
+/// If `word` starts with a local date and time, returns it as HTML in the console's format, without the offset and zone
+/// name that follow it. The time is not converted to another zone.
 fn as_local(word: &str) -> Option<String> {
     let (time, rest) = word.split_at_checked(19)?;
     let time = utc(Timestamp::parse_rfc3339(&format!("{time}Z"))?);

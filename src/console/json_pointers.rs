@@ -176,8 +176,8 @@ pub(crate) fn replacement(old: &Json, new: &Json) -> Result<Json, String> {
     replacement_within(old, new, JSON_DEPTH.max)
 }
 
-/// Builds the merge patch like [`replacement`], but descends at most `depth` levels. The API rejects a value that is
-/// nested deeper.
+/// Builds the merge patch like [`replacement`], but recurses at most `depth` levels. Anything deeper is copied from
+/// `new` as it is, because the API will reject it anyway.
 fn replacement_within(old: &Json, new: &Json, depth: u64) -> Result<Json, String> {
     let is_object = depth > 0 && new.text().starts_with('{');
     let fields = is_object.then(|| new.parse::<BTreeMap<String, Json>>());

@@ -128,8 +128,8 @@ pub(crate) fn allowed_pages(visitor: &RequestContext) -> Vec<&'static str> {
     allowed.map(|(path, ..)| *path).collect()
 }
 
-/// The paths of the menu's pages that have no content in `tenant`. If `tenant` is the empty string, a page must have no
-/// content in any of `tenants`.
+/// Returns the paths of the menu's pages that have no content in `tenant`. If `tenant` is the empty string, returns the
+/// pages that are empty in all of `tenants`.
 pub(crate) async fn unused_pages(
     visitor: &RequestContext,
     tenants: &Tenants,
@@ -165,8 +165,9 @@ pub(crate) async fn unused_pages(
         }
         unused.push(page);
     }
-    // Listing drift or plans is slow, because it checks every managed resource, so first ask whether any exists. Do not
-    // ask with a scoped token: the server might scan all other teams' resources to find one that it may see.
+    // The drift and plans pages are slow to list, because that checks every managed resource. So first check whether
+    // any managed resource exists. Skip this for a token with a limited scope, because the server might have to scan
+    // all other teams' resources to find one that the token may see.
     if !visitor.is_scoped() && is_empty(visitor, "/v1/resources").await {
         unused.push("drift");
         if is_empty(visitor, "/v1/plans").await {

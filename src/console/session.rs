@@ -23,8 +23,8 @@ use crate::visitor::{PageError, RequestContext, problem, read};
 /// Lifetime of the session cookie and its token, in seconds.
 const KEPT_SECONDS: u64 = 12 * 60 * 60;
 
-/// Marks the token in the session cookie as one that the visitor pasted in. Signing out does not revoke such a token,
-/// because another program uses it too.
+/// A suffix in the session cookie which means that the cookie holds the token that the visitor pasted in, not one
+/// created for this browser. Signing out does not revoke such a token, because another program uses it too.
 const PASTED: &str = ".pasted";
 
 /// Returns the name of the session cookie. With the `__Host-` prefix, browsers send it only to this host, and only over

@@ -67,8 +67,8 @@ const RENAMED: [(&str, &str, &str); 4] = [
     ("listExecutions", "due_to", "until"),
     ("listAudit", "tenant", "of-tenant"),
 ];
-/// The query parameters that the console adds for its own layout. They are not filters, so a CLI
-/// command can omit them.
+/// The query parameters that only adjust what a console page displays. The user did not choose them as filters, so the
+/// equivalent CLI command can omit them.
 const LAYOUT: [&str; 6] = [
     "page_size",
     "count",

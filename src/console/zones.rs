@@ -40,9 +40,9 @@ pub(crate) fn write_local(at: Timestamp, zone: &str) -> Option<String> {
     }
 }
 
-/// Parses an RFC 3339 timestamp, or a date with an optional time, which is taken as UTC. Text without an offset must
-/// have a format that the page's script converts to UTC before submitting. In any other format, it could still be a
-/// local time.
+/// Parses an RFC 3339 timestamp, or a date with an optional time, which is taken as UTC. Text without an offset is
+/// accepted only in the formats that the page's script converts to UTC before submitting. The script leaves other
+/// formats unconverted, so they could be local times.
 pub(crate) fn read_utc(text: &str) -> Option<Timestamp> {
     let completed = |rest: &str| instant::read_strictly(&format!("{text}{rest}"))?.instant();
     Timestamp::parse_rfc3339(text)

@@ -1,5 +1,5 @@
-//! Warns when a plan puts a schedule under a manifest's control although a program or file declares that schedule. The
-//! program or file can then no longer change it.
+//! Warns when a plan makes a manifest take over a schedule that something else defines, such as an application or a
+//! crontab. That application or file can then no longer change the schedule.
 
 use crate::{responses, stored_resources};
 use punctual_model::control::{ChangeAction, ResourceKind};

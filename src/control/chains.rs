@@ -95,8 +95,8 @@ pub(crate) fn warnings(
                 .then(|| (ResourceName::new(kind, name), manifest.spec.text()))
         })
         .collect();
-    // Set if the plan saves the chained schedule being checked, or an upstream schedule that
-    // determines its run times.
+    // Becomes true if the plan creates or changes the chained schedule that is being checked, or one of the upstream
+    // schedules that determine when it runs.
     let is_affected = std::cell::Cell::new(false);
     let times = |tenant: &TenantId, parent: &ScheduleId| {
         let mut id = parent.clone();

@@ -46,8 +46,9 @@ pub(super) fn schedule(
     }
 }
 
-/// Returns an object's current revision and canonical definition, for comparison with the definition `wanted`. Optional
-/// settings, such as a circuit breaker, are included only if they are listed in `optional`.
+/// Reads the stored object `name`, and returns its revision and its definition in canonical form. The caller compares
+/// that with `wanted`, the manifest's definition. The result has an optional setting, such as a circuit breaker, only
+/// if `optional` lists it.
 pub(super) fn observe(
     reader: &StateReader<'_>,
     checker: &ManifestChecker,

@@ -266,7 +266,7 @@ fn difference(change: &PlannedChange) -> Vec<(String, Value, Value)> {
     found
 }
 
-/// Whether a resource's `spec` may hold something that only tokens with access to payloads can read.
+/// Whether a resource's `spec` may contain secrets. Such a `spec` is shown only to tokens that may read payloads.
 fn may_hold_secrets(row: &ResourceSpec) -> bool {
     match row.name.kind {
         ResourceKind::Schedule | ResourceKind::Provider | ResourceKind::Channel => true,

@@ -23,7 +23,7 @@ use punctual_wire::Warning;
 #[derive(Clone, Copy)]
 pub(crate) enum Changes {
     Pending,
-    /// The plan's applied changes, starting at this index.
+    /// The changes that have already been applied, from this position in the plan's list of changes onwards.
     AppliedFrom(u32),
 }
 
@@ -117,8 +117,8 @@ fn of_pending(
         Arc::clone(&reader.calendar_data),
     );
     drop(reader);
-    // `checker` compiled the rule as if its calendars were empty. Compile it again with the stored calendars, unless
-    // one of them does not exist until the plan is applied.
+    // `checker` compiled the schedule's rule with empty calendars. Compile it again with the stored calendars. If that
+    // fails because the plan has yet to create a calendar, keep the first result.
     let calendar = |it: &str| api.compiler.calendar(&calendars, no?, it);
     if !new.spec.rule.calendars.is_empty()
         && let Ok(rule) =
@@ -136,8 +136,9 @@ fn of_pending(
         is_paused: after.paused || (was_paused && !change.before.iter().any(|it| it.paused)),
     };
     let mut warnings = of_replacement(api, call, (&tenant, old), definition, retention_of);
-    // If the plan will not write the schedule's definition, drop the warnings about changing it. They could be false,
-    // because the checker does not know when a stored interval started.
+    // Some warnings are about changing a schedule, such as giving it a new time zone. Drop them if the plan will not
+    // write this schedule's definition. They could be wrong then, because `checker` does not know the start time of a
+    // stored interval rule.
     if stays_gone || change.before.iter().any(|it| it.spec == after.spec) {
         warnings.retain(|it| !is_about_change(it));
     }

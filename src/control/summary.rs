@@ -44,8 +44,8 @@ fn count_denial(summary: &mut v1::ControlSummary, evaluation: &Evaluation) {
     }
 }
 
-/// Finds a resource that has changed since `plan` was made, which makes the plan stale. The plan's stored status is not
-/// enough, because it becomes stale only when somebody tries to approve or apply the plan.
+/// Finds a resource that has changed since `plan` was made, which makes the plan stale. The plan's stored status cannot
+/// tell this, because the status changes to "stale" only when somebody tries to approve or apply the plan.
 fn overtaken_by(
     reader: &StateReader<'_>,
     plan: &ChangePlan,

@@ -106,8 +106,9 @@ pub(super) struct Rollout {
 }
 
 impl Rollout {
-    /// Whether this replica should replace the `known` schedules with those from its own crontab. It ignores the
-    /// schedules in `managed`: manifests own them, so their labels do not show which crontab version is deployed.
+    /// Whether this replica should overwrite the cluster's stored schedules (`known`) with those from its own crontab.
+    /// The decision uses labels on the schedules, which say which crontab version wrote them. It ignores the schedules
+    /// in `managed`, because manifests own those and their labels do not follow the crontab.
     pub(super) async fn should_save(
         &mut self,
         own: &Loaded,

@@ -160,8 +160,8 @@ impl<'a> Schedules<'a> {
             .concat();
             replicas::label(&mut entries, &new.version, &replaced);
         }
-        // On a start or reload, forget which schedules manifests manage, so that they are detected and warned about
-        // again.
+        // On a start or reload, clear the set of schedules that are known to be managed by manifests. Saving the
+        // crontab then detects them again and repeats the warning.
         if occasion != Occasion::Recheck && !is_retry {
             self.managed.clear();
         }

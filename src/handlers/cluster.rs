@@ -413,8 +413,8 @@ async fn transfer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if let Some(to) = body.to
         && !status.members.voters.contains_key(&to)
     {
-        // List the voters' ids in the error, because a replaced or repaired node has a longer id than its `node_id`
-        // setting.
+        // List the valid ids in the error. The user may not know them, because a node that was replaced or repaired has
+        // a new id that differs from its `node_id` setting.
         let ids: Vec<_> = status.members.voters.keys().map(u64::to_string).collect();
         let why = format!("node {to} is not a voter; use one of {}", ids.join(", "));
         let mut issues = ValidationErrors::default();

@@ -268,8 +268,8 @@ fn created_reply(
     if call.dry_run.is_some() {
         return Ok(None);
     }
-    // Only a repeated request needs the leader's clock. A new request has just written a log entry,
-    // which brought the replicated clock up to date.
+    // Read the leader's clock only when replaying the response to a repeated request. A new request can use the time in
+    // the replicated state, because its own log entry has just updated that time.
     let now = done.is_replayed.then(|| api.leader.now());
     let reader = api.replica.read();
     let number = tenant_no(&reader, tenant)?;

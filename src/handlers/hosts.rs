@@ -118,8 +118,8 @@ fn contacts(api: &Api, tenant: &TenantId) -> BTreeMap<String, Vec<Contact>> {
         let tenants = worker.filter.tenants.as_ref();
         let labelled = host::name_in(&worker.filter.labels)
             .filter(|_| tenants.is_none_or(|all| no.is_some_and(|no| all.contains(no))));
-        // A worker that has not claimed since the election has not sent its labels to this leader.
-        // Take its host name from the queue of a job that it is running.
+        // Workers send their labels, which include the host name, when they claim jobs. If a worker has not claimed
+        // since this leader was elected, take its host name from the name of the queue whose job it is running.
         let keys = memory
             .leases_by_worker
             .get(&worker.worker)
@@ -139,8 +139,8 @@ fn contacts(api: &Api, tenant: &TenantId) -> BTreeMap<String, Vec<Contact>> {
     all
 }
 
-/// Whether the host `name` was invited for `tenant`. This stays true after the host's token is
-/// revoked, which happens before the host is retired.
+/// Whether the host `name` was invited to serve `tenant`. Revoking the host's token does not change the answer, which
+/// matters because the token is revoked before the host is retired.
 fn is_invited(api: &Api, call: &Call, tenant: &TenantId, name: &str) -> bool {
     let state = api.replica.published();
     state.invited_hosts.iter().any(|(queue, served)| {

@@ -27,7 +27,8 @@ pub(crate) enum ProblemCommand {
         #[arg(long, value_name = "N", default_value_t = 100)]
         limit: u32,
     },
-    /// Repeat a problem's lost work: the latest lost run of each schedule and host, and each lost one-off job.
+    /// Repeat the runs that failed or were missed because of a problem. It repeats only the latest such run of each
+    /// schedule and host, and every such one-off job.
     Rerun(rerun::RerunArgs),
     /// Hide a problem until another run fails, its cause changes, or runs are still missed a day later.
     #[command(alias = "ack", group(ArgGroup::new("which").arg("problem").args(FILTERS).multiple(true).required(true)))]

@@ -1,4 +1,5 @@
-//! Implements `punctual schedule trigger --cancel-outdated`, which cancels nothing if the trigger is refused.
+//! Implements `punctual schedule trigger --cancel-outdated`, which starts a new run and cancels the unfinished runs
+//! that use an earlier definition of the schedule. If the server rejects the new run, nothing is cancelled.
 
 use super::stop::{STOP_WAIT, cancel_outdated};
 use crate::failure::Failure;
@@ -34,8 +35,8 @@ pub(super) async fn trigger(
             for id in status.outdated_runs.iter().rev() {
                 output.note(&format!("cancelling {id}"));
             }
-            // Wait for the old runs to stop, because scripts expect that. Ignore errors: the new
-            // run exists, so the command must not fail now.
+            // Wait for the cancelled runs to stop, because scripts expect them to be over when this command returns.
+            // Ignore errors while waiting: the trigger has already succeeded.
             for id in &status.outdated_runs {
                 let _stopped = client.v1().get_execution(id, STOP_WAIT).await;
             }

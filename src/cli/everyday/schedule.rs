@@ -152,7 +152,8 @@ pub(crate) struct TriggerArgs {
     payload: PayloadArgs,
     #[command(flatten)]
     command: CommandArgs,
-    /// Cancel the open runs that still have an earlier definition of the schedule, unless the trigger is refused.
+    /// Also cancel the unfinished runs that use an earlier definition of the schedule. If the trigger is rejected,
+    /// nothing is cancelled.
     #[arg(long)]
     cancel_outdated: bool,
     /// Override the schedule's overlap policy, for example with `allow`.

@@ -108,9 +108,9 @@ fn is_failure(event: &str) -> bool {
     ["failed", "dead_lettered", "problem"].contains(&event)
 }
 
-/// Advises how to change a schedule's `settings` so that no channel gets two alerts for one failure. `covered` lists
-/// the channels that already get the tenant's alerts. Returns `None` if every fix would also stop a wanted message,
-/// which can happen because all of a schedule's destinations share one list of events.
+/// Returns advice on changing a schedule's `settings` so that no channel gets two alerts for one failure. `covered`
+/// lists the channels that already get the tenant's alerts. Returns `None` if the schedule also has other destinations
+/// and other events. All its destinations share one list of events, so any change would then stop a wanted message.
 fn advice(settings: &Notify, covered: &[&str], is_patch: bool) -> Option<String> {
     let events = settings.events().unwrap_or_default();
     let has_other_events = events.iter().any(|it| !is_failure(it) && it != "recovered");
@@ -118,8 +118,8 @@ fn advice(settings: &Notify, covered: &[&str], is_patch: bool) -> Option<String>
         settings.channels().count() > covered.len() || settings.http.is_some();
     let channels = covered.iter().map(|it| option("--notify-channel", it));
     let on = |event: &String| option("--notify-on", event);
-    // Advise removing `--notify-after-failures` together with the failure events, because the server rejects that flag
-    // if no event uses it.
+    // If the user is advised to remove the failure events, `--notify-after-failures` must go too. The server rejects
+    // that flag when no remaining event uses it.
     let count = settings
         .after_failures()
         .filter(|count| *count > 1 && events.iter().all(|it| it != "attempt_failed"))

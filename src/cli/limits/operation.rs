@@ -112,8 +112,9 @@ pub(crate) struct Filter {
     /// Match this schedule, or its executions.
     #[arg(long)]
     schedule: Option<String>,
-    /// Match the schedules of this schedule group, as shown by `schedule groups`. With replay: the latest failed run of
-    /// each. With resume-schedules, add `--state failed` to match only those that paused themselves.
+    /// Match the schedules of this schedule group, as shown by `schedule groups`. The action replay repeats the latest
+    /// failed run of each schedule. With resume-schedules, add `--state failed` to match only the schedules that were
+    /// paused automatically.
     #[arg(long, value_name = "GROUP")]
     schedule_group: Option<String>,
     /// Filter by queue.

@@ -16,7 +16,7 @@ use punctual_client::{Client, ListFilter};
 use punctual_problems::workers::{OFFLINE_AFTER, host_state};
 use punctual_wire::Host;
 
-/// Roughly the maximum number of schedules that `host retire` lists as still targeting the host.
+/// `host retire` lists the schedules that still target the host. It stops searching once it has found this many.
 const NAMES_MAX: u32 = 20;
 /// Maximum number of pages that each search in `host retire` reads. The server examines up to 10,000 schedules for one
 /// page.

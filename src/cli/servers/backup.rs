@@ -56,16 +56,17 @@ pub(crate) enum BackupCommand {
         /// Size of the block cache. A node with a memory limit sets it for its scheduled backups.
         #[arg(long, value_name = "BYTES", hide = true)]
         cache_bytes: Option<usize>,
-        /// File with the recovery key, or - for standard input. Also checks that the key opens the backup, and that the
-        /// cluster's certificate authority signed it.
+        /// File with the recovery key, or - for standard input. With the key, the command also checks that the backup
+        /// can be decrypted, and that the cluster's certificate authority signed the backup.
         #[arg(long, value_name = "FILE")]
         recovery_key_file: Option<PathBuf>,
     },
     /// Restore a backup as the data directory of a new cluster's first node.
     Restore(RestoreArgs),
-    /// Confirm that scheduled backups were switched off on purpose, so that missing ones are no longer a problem.
+    /// Confirm that you switched scheduled backups off on purpose, so that missing backups are no longer reported as a
+    /// problem.
     ConfirmOff {
-        /// Confirm only that backups are no longer uploaded.
+        /// Confirm only that you switched off the upload of backups, not the backups themselves.
         #[arg(long)]
         uploads: bool,
     },
@@ -86,10 +87,12 @@ pub(crate) struct RestoreArgs {
     /// Data directory to create. It must be empty or absent. Pass the same flag when you start the node.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Accept a backup that the node's certificate authority did not sign. Needed only if the node has a recovery key.
+    /// Accept a backup that the node's certificate authority did not sign. A node without a recovery key does not check
+    /// the signature, and so does not need this flag.
     #[arg(long)]
     allow_unsigned: bool,
-    /// Start no job until you have looked at `punctual restore show`, and run `punctual restore continue`.
+    /// Put the restored cluster on hold: it starts no jobs until you run `punctual restore continue`. Review the
+    /// waiting work first with `punctual restore show`.
     #[arg(long)]
     hold: bool,
 }

@@ -20,16 +20,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The subcommands of `punctual restore`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RestoreCommand {
-    /// Show the latest restore, and the work that a held cluster would start.
+    /// Show the latest restore. If the restored cluster is on hold, also list the work that would start when the hold
+    /// ends.
     Show {
         /// Maximum length of each list, up to 1000.
         #[arg(long, default_value_t = 100)]
         limit: u32,
     },
-    /// End the hold, and run or skip the work from the backup. Work that arrived since is never skipped, but by default a
-    /// new job is cancelled if its `--after` names a skipped job.
+    /// Let a restored cluster that is on hold start jobs again, and either run or skip the work from the backup. Work
+    /// submitted after the restore is never skipped. However, by default a new job is cancelled if its `--after` names
+    /// a skipped job.
     Continue(ContinueArgs),
-    /// Confirm that you have reviewed the people and tokens that the restore brought back. This does not end a hold.
+    /// Confirm that you have reviewed the people and tokens that the restore brought back. A cluster that is on hold
+    /// stays on hold.
     Acknowledge,
 }
 
@@ -37,16 +40,16 @@ pub(crate) enum RestoreCommand {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("action").required(true).args(["run", "skip"])))]
 pub(crate) struct ContinueArgs {
-    /// Run the work. Missed runs follow each schedule's policy.
+    /// Run the work from the backup. Each schedule's own policy decides what happens to its missed runs.
     #[arg(long)]
     run: bool,
     /// Record missed runs as skipped, cancel unfinished jobs and batches, abort bulk operations, and expire plans.
     #[arg(long)]
     skip: bool,
-    /// Do the opposite for this schedule, given as NAME or TENANT/NAME. Repeatable.
+    /// Skip this schedule despite --run, or run it despite --skip. Give it as NAME or TENANT/NAME. Repeatable.
     #[arg(long, value_name = "SCHEDULE")]
     except_schedule: Vec<String>,
-    /// Do the opposite for the jobs and schedules of this queue. Repeatable.
+    /// Skip this queue's jobs and schedules despite --run, or run them despite --skip. Repeatable.
     #[arg(long, value_name = "QUEUE")]
     except_queue: Vec<String>,
     /// Never skip a delayed job that was not yet due at the restore, or a job that waits for it.

@@ -29,7 +29,8 @@ enum WorkerCommand {
     Replace(replacement::ReplaceArgs),
     /// Run lease protocol conformance tests against your own worker program.
     Test(conformance::WorkerTestArgs),
-    /// List the workers that the leader has seen, and their leases. A worker that has stopped making requests is silent.
+    /// List the workers that the leader has seen, and their leases. A worker that has stopped making requests is shown
+    /// as "silent".
     List(PageArgs),
     /// Ask a worker to finish its current jobs and exit.
     Drain {

@@ -37,23 +37,25 @@ const OTHER_OPTIONS: [&str; 17] = [
 
 #[derive(Debug, Args)]
 pub(super) struct KubernetesArgs {
-    /// Run the CronJobs of `import kubernetes --by-name` as Kubernetes Jobs. Each CronJob needs the label
-    /// punctual/tenant=TENANT, and the token needs the roles worker and viewer. A draining worker exits at once, and the
-    /// next worker attaches to its Jobs.
+    /// Run CronJobs that were imported with `import kubernetes --by-name`, by creating a Kubernetes Job for each run.
+    /// Each CronJob needs the label punctual/tenant=TENANT, and the token needs the roles worker and viewer. A draining
+    /// worker exits at once. Its Jobs keep running, and the next worker takes them over.
     #[arg(long, conflicts_with_all = OTHER_MODES, conflicts_with_all = OTHER_OPTIONS, conflicts_with = "pass_output")]
     kubernetes: bool,
     /// Namespace in which Jobs may run (default: the service account's). Repeatable.
     #[arg(long = "namespace", requires = "kubernetes", conflicts_with_all = OTHER_MODES, value_name = "NAME")]
     namespaces: Vec<String>,
-    /// Also run payloads that are whole Jobs, as imported without --by-name. Anyone who can submit to the queue can then
-    /// run any pod in the worker's namespaces.
+    /// Also run jobs whose payload holds a whole Kubernetes Job, as an import without --by-name creates them. Anyone
+    /// who can submit to the queue can then run any pod in the worker's namespaces.
     #[arg(long, requires = "kubernetes", conflicts_with_all = OTHER_MODES)]
     run_payload_templates: bool,
-    /// Name a scheduled run's Job as Kubernetes does, with the scheduled minute since 1970. First upgrade all workers of
-    /// the queue to a version that has this flag, because older ones could create a second Job for a run.
+    /// Name a scheduled run's Job as Kubernetes does: the name ends with the scheduled time in minutes since 1970.
+    /// First upgrade all workers of the queue to a version that has this flag, because older ones could create a second
+    /// Job for a run.
     #[arg(long, requires = "kubernetes", conflicts_with_all = OTHER_MODES)]
     native_job_names: bool,
-    /// Fail a run whose pod has not started after this duration. A Job that has run a pod gets ten minutes more.
+    /// Fail a run whose pod has not started after this duration. If the Job has already run a pod, its next pod gets
+    /// ten more minutes to start.
     #[arg(long, default_value = "5m", value_parser = start_timeout, value_name = "DURATION")]
     #[arg(requires = "kubernetes", conflicts_with_all = OTHER_MODES)]
     pod_start_timeout: Duration,

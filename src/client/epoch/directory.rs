@@ -1,9 +1,10 @@
 //! Shares a write epoch between processes, so that one command's abandoned write cannot undo the next command's.
 //!
-//! The file `epoch` holds the current epoch. Each attempt at a write has a marker file, named
-//! `EPOCH_PRIORITY-MS_RANDOM`. The process locks the marker before it sends the request, and removes it after the
-//! response. So an unlocked marker means that the attempt was abandoned or its process was killed. The next process
-//! that finds such a marker ends the marker's epoch.
+//! The file `epoch` holds the current epoch. Each attempt at a write has a marker file, whose name consists of the
+//! epoch, the milliseconds for which writes of later epochs must wait for the attempt, and a random id. The process
+//! locks the marker before it sends the request, and removes it after the response. So an unlocked marker means that
+//! the attempt was abandoned or its process was killed. The next process that finds such a marker starts a new epoch,
+//! if the marker's epoch is still the current one.
 //!
 //! Invariant: markers are created and inspected only under the lock of the file `epoch`.
 
@@ -85,8 +86,9 @@ fn try_lock(file: &File) -> io::Result<bool> {
     }
 }
 
-/// Ends the epochs of abandoned attempts. Returns the current epoch, and the longest time that a new write must wait
-/// for resent writes of earlier epochs.
+/// Brings the shared epoch in `file` up to date: it moves to a new epoch if a write attempt of the current one was
+/// abandoned. Returns the resulting epoch, and how long a new write must wait, at most, for rejected writes that are
+/// being resent in earlier epochs.
 fn update(
     file: &mut File,
     directory: &Path,

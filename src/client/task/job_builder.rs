@@ -33,8 +33,8 @@ pub struct NewJob<R> {
     /// `configure` uses the server's default conflict policy instead.
     returns_existing: bool,
     on_conflict: Option<OnConflict>,
-    /// The job's sequence key. It is added to `body` last, because `configure` could overwrite it
-    /// there.
+    /// The job's sequence key. It is kept outside `body` until the job is submitted, so that a `configure` callback,
+    /// which edits `body`, cannot overwrite it.
     sequence: Option<String>,
     on_failure: Option<OnFailure>,
     keeps_latest: bool,

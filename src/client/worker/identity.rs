@@ -50,7 +50,8 @@ fn origin(worker_id: &str) -> Option<Origin<'_>> {
     is_random.then_some(Origin { host, boot_id, pid })
 }
 
-/// Whether `worker_id` has the form of a generated id. Unlike an id that a user chose, no later worker will reuse it.
+/// Whether `worker_id` has the form of a generated id. A generated id is never reused, whereas a later worker may reuse
+/// an id that a user chose.
 pub(super) fn is_generated(worker_id: &str) -> bool {
     origin(worker_id).is_some()
 }

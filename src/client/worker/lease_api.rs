@@ -66,8 +66,8 @@ pub trait LeaseCalls: Send + Sync + 'static {
         Box::pin(async move { Ok((answer.await?, Vec::new())) })
     }
 
-    /// Returns what [`LeaseCalls::renew`] would return, if possible without renewing the leases.
-    /// The default implementation does renew them.
+    /// Asks the server for the state of the leases, and returns it in the same form as [`LeaseCalls::renew`]. An
+    /// implementation should avoid extending the leases if it can. The default implementation simply renews them.
     #[doc(hidden)]
     fn inspect_leases(
         &self,
@@ -165,11 +165,12 @@ impl LeaseCalls for Client {
         limit: Duration,
     ) -> BoxFuture<'_, Result<ReportResults, Error>> {
         Box::pin(async move {
-            // A dry run extends no lease, and does not make the server list the worker.
+            // Send the renewal as a dry run, which extends no lease and does not add the worker to the server's list of
+            // workers.
             let call = Call::repeatable_post("/v1/leases:renew").json(&body)?;
             let call = call.query("dry_run", Some(true)).within(limit);
             match self.call_once(call).await {
-                // Early servers have no dry run for renewals.
+                // An older server rejects a dry run of a renewal, so fall back to a real renewal.
                 Err(error) if matches!(error.status(), Some(400 | 422)) => {
                     LeaseCalls::renew(self, body, limit).await
                 }

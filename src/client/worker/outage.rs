@@ -34,8 +34,9 @@ pub(super) const EXTENSION: &str = "leases";
 /// The file is rewritten often, so it keeps only the end of a job's unsent log: this many pieces of up to 64 KiB.
 const LOG_ITEMS_MAX: usize = 2;
 
-/// The first JSON value in a lease file, in which a worker records its running jobs. It holds the worker's id and its
-/// leases. It must remain a valid renewal request, because 0.5.0 workers send it to the server unchanged.
+/// A worker's id and its leases. This is the first JSON value in the lease file, where the worker records its running
+/// jobs. The JSON must remain valid as the body of a renewal request, because 0.5.0 workers send it to the server
+/// unchanged.
 #[derive(Serialize, Deserialize)]
 pub(super) struct LeaseList {
     pub(super) worker_id: String,
@@ -159,7 +160,8 @@ fn write(file: &mut Option<File>, path: &Path, text: &[u8]) -> io::Result<()> {
                 path.parent().map_or(Ok(()), fs::create_dir_all)?;
                 create_private(path)
             };
-            // Try twice, because another worker may remove the directory while it is empty.
+            // Try twice, because another worker's cleanup may delete the empty directory before the file is created in
+            // it.
             let new = create().or_else(|_| create())?;
             new.lock()?;
             file.insert(new)

@@ -56,7 +56,8 @@ pub(super) async fn run<H: Handler>(
             ended
         });
     }
-    // Background tasks that keep running while a replaced worker finishes its jobs. Dropping the `JoinSet` stops them.
+    // The background tasks: the health check server, and the cleanup of dead workers' lease files. Dropping the
+    // `JoinSet` stops them.
     let mut background = JoinSet::new();
     if let Some(address) = &worker.health_listen {
         background.spawn(health::serve(health::listen(address).await?, checks));

@@ -4,8 +4,9 @@
 //! Invariants:
 //! 1. A file that is locked belongs to a live worker, and is never read.
 //! 2. A file does not say which cluster it belongs to. So this worker first asks the server about each lease, and sends
-//!    an outcome or a log only if the server knows that lease. The dead worker's settings do not matter for this.
-//! 3. Leases without an outcome are ended only if the file's worker had this worker's settings, or has provably ended.
+//!    an outcome or a log only if the server knows that lease. It does so whatever settings the dead worker had.
+//! 3. A lease without an outcome is ended only if the file is in this worker's own directory, which means that its
+//!    worker had the same settings, or if the worker's id proves that its process has ended.
 //! 4. A file is deleted once the server has recognised all its leases, unless it records a success that a retry of the
 //!    job could reuse. Any other file is deleted after [`KEPT_FOR`].
 
@@ -67,8 +68,9 @@ impl LeaseDirectories {
         }
     }
 
-    /// Searches the lease files of dead workers for a successful run of `command` in the attempt that preceded the
-    /// lease `next`. Returns the dead worker's id and its saved success. This function does blocking file I/O.
+    /// Searches dead workers' lease files to find out whether the job's previous attempt ran `command` successfully.
+    /// `next` is the lease of the new attempt. Returns the dead worker's id and its saved success. This function does
+    /// blocking file I/O.
     pub(super) fn success_before(
         &self,
         next: &LeaseRef,
@@ -111,7 +113,7 @@ fn read(file: File) -> Option<(LeaseList, impl Iterator<Item = SavedOutcome>)> {
     let mut reader = BufReader::new(file);
     let list = LeaseList::deserialize(&mut serde_json::Deserializer::from_reader(&mut reader));
     let outcomes = serde_json::Deserializer::from_reader(reader).into_iter();
-    // After a crash or on a full disk, the file may end with a fragment.
+    // Stop at the first outcome that cannot be parsed. A crash or a full disk can leave the last one incomplete.
     Some((list.ok()?, outcomes.map_while(Result::ok)))
 }
 
@@ -191,8 +193,8 @@ async fn settle(
                 looks_alive = true;
                 state = report(calls, worker_id, outcome).await?.unwrap_or(state);
             }
-            // Collect the dead worker's leases, to end them by renewing them for only `LAST_LEASE_MS`. Skip a lease
-            // that expires sooner than that, because the renewal would extend it.
+            // Collect the leases to end. They are ended below by a renewal for the short time `LAST_LEASE_MS`. Skip a
+            // lease that already expires sooner, because that renewal would extend it.
             if state.expires_in_ms > Some(LAST_LEASE_MS) && !may_be_alive {
                 running.push(&listed.lease);
             }
@@ -205,8 +207,9 @@ async fn settle(
             calls.renew(last, CHECK_EVERY).await?;
         }
     }
-    // Mark the dead worker as draining. Do not sign it off, because the server would then run its jobs again. Skip a
-    // worker whose id the user chose, because a live worker may be using the same id.
+    // Tell the server that the dead worker is draining, which means that it takes no new jobs. Do not deregister it,
+    // because the server would then run its jobs again. Do this only for a generated worker id: a live worker may be
+    // reusing an id that the user chose.
     if looks_alive && !may_be_alive && is_generated(worker_id) {
         let _unknown = calls.drain(worker_id).await;
     }

@@ -75,11 +75,12 @@ const ENTITIES: [(&str, char); 33] = [
     ("vert", '|'),
 ];
 
-/// One form of a secret to search for. The search runs on text whose escape sequences have been decoded.
+/// A byte string to search for: one of the forms in which a secret can appear. Escape sequences in the searched text
+/// are decoded first.
 #[derive(PartialEq, Eq)]
 struct Needle {
     folded: Vec<u8>,
-    /// The secret's bytes in their original letter case. `None` if the secret is masked in any case.
+    /// The secret's bytes in their original letter case. `None` if the secret is matched case-insensitively.
     exact: Option<Vec<u8>>,
 }
 
@@ -113,7 +114,8 @@ impl Redactor {
         self.add_with_case(secret, |_| false);
     }
 
-    /// Adds a secret. `is_exact` says whether the secret, or a line of it, is masked only in its own letter case.
+    /// Adds a secret to mask. `is_exact` is called with the secret or one of its lines, and returns whether that text
+    /// must be matched case-sensitively.
     fn add_with_case(&mut self, secret: &str, is_exact: impl Fn(&str) -> bool) {
         self.add_forms(secret, &is_exact);
         // The search ignores case only for ASCII letters, so add the lower-case and upper-case

@@ -3,10 +3,11 @@
 //! A worker remembers each success until the server has recorded it. When the worker leases the job again, it reports
 //! that success instead of running the command, but only if it is sure of all three conditions:
 //! 1. The new lease is for the very next attempt, with the same payload and command.
-//! 2. The server says that the successful attempt timed out or that its lease expired. This rules out a revoked lease
-//!    (`revoked`), and another cluster or a new execution, such as a replay or a reused id (`unknown`).
-//! 3. The two leases' fencing tokens are close. This rules out a restore from a backup, which also lets leases expire,
-//!    but skips a day's worth of tokens.
+//! 2. The server says that the successful attempt timed out or that its lease expired. Other answers do not count:
+//!    `revoked` means that the lease was revoked, and `unknown` that this is another cluster or a new execution, such
+//!    as a replay or a reused id.
+//! 3. The two leases' fencing tokens are close, so the cluster was not restored from a backup in between. A restore
+//!    also lets leases expire, but it makes the tokens jump ahead by a day's worth.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,11 +31,12 @@ pub(super) const KEPT_FOR: Duration = Duration::from_secs(7 * 86_400);
 /// Maximum number of successes that a worker remembers. It equals the most jobs that a worker can run at once. Each
 /// remembered result takes at most 64 KiB.
 const KEPT_MAX: usize = 1_000;
-/// Two attempts count as consecutive only if their fencing tokens differ by less than this. A larger gap may mean a
-/// restore from a backup, which skips about 80 times this many tokens.
+/// Two attempts of a job count as consecutive only if their fencing tokens differ by less than this. A larger gap may
+/// mean that the cluster was restored from a backup in between, because a restore advances the tokens by about 80 times
+/// this value.
 const TOKEN_GAP_MAX: u64 = 1 << 30;
-/// How many times the worker tries to ask the server about the earlier attempt. The first try may fail if the network
-/// has only just come back.
+/// How many times the worker tries to ask the server what became of a job's earlier attempt, before it reuses that
+/// attempt's success. The first request may fail if the network has only just come back.
 const QUESTION_TRIES: usize = 3;
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
 const QUESTION_PAUSE: Duration = Duration::from_millis(300);
@@ -99,8 +101,8 @@ pub(super) fn command_digest(handler: &impl Handler, work: &Work) -> Option<Stri
     Some(base64::engine::general_purpose::STANDARD.encode(digest))
 }
 
-/// Whether `next` can be the attempt that directly follows `earlier`, with no restore from a backup between them. Both
-/// can have the same attempt number, because a circuit breaker can exempt an attempt from the count.
+/// Whether the lease `next` can belong to the attempt that directly follows `earlier`, with no restore from a backup
+/// between them. The two may have the same attempt number, because a circuit breaker can leave an attempt uncounted.
 pub(super) fn precedes(earlier: &LeaseRef, next: &LeaseRef) -> bool {
     let gap = next.fencing_token.saturating_sub(earlier.fencing_token);
     earlier.execution_id == next.execution_id
@@ -108,7 +110,8 @@ pub(super) fn precedes(earlier: &LeaseRef, next: &LeaseRef) -> bool {
         && (1..TOKEN_GAP_MAX).contains(&gap)
 }
 
-/// Whether the server's result says that an attempt timed out or lost its lease, and that the execution went on.
+/// Whether the server says that an attempt timed out or lost its lease, and that its execution has not finished, so the
+/// job gets another attempt.
 pub(super) fn is_retried(result: &ReportResult) -> bool {
     let reason = result.reason.as_deref();
     matches!(reason, Some("attempt_timeout" | "lease_expired")) && result.state.is_none()
@@ -127,8 +130,8 @@ impl EarlierAttempts {
     /// If the job's previous attempt ran `command` successfully but was reported too late, returns that outcome. The
     /// worker then reports it instead of running the command again.
     pub(super) async fn outcome_for(&self, work: &Work, command: &str) -> Option<Outcome> {
-        // The job has an error from a previous attempt. A timeout or an expired lease records none, so another attempt
-        // must have run after any remembered success.
+        // A success is reused only if its attempt timed out or lost its lease, and neither sets `previous_error`. So if
+        // that field is set, another attempt has run since the success, which must then not be reused.
         if !work.lease().previous_error.is_null() {
             return None;
         }

@@ -1,5 +1,5 @@
-//! Says whether a key belongs to one machine, and whether it names files. Backups, restores and `join` act on these two
-//! attributes, and keep no lists of keys.
+//! Defines two attributes of each configuration key: whether its value is specific to one machine, and whether it names
+//! files. Backups, restores and `join` read these attributes instead of keeping their own lists of keys.
 
 use std::path::PathBuf;
 
@@ -11,15 +11,16 @@ use crate::ServeConfig;
 /// What a key's value describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// The cluster. A restore brings the value back, and `join` copies it or warns that it did not.
+    /// The value applies to the whole cluster. A restore brings it back, and `join` copies it to the new node or warns
+    /// that it did not.
     Cluster,
     /// The key's default depends on the machine's memory or disk, so each node computes it. A restore brings the value
     /// back only if the user has set it.
     Hardware,
-    /// One machine, or the way in which it is protected. A restore drops the value, and `join` warns that it was not
-    /// copied.
+    /// The value is specific to one machine, or to how that machine is secured. A restore drops it, and `join` warns
+    /// that it was not copied to the new node.
     Machine,
-    /// One machine, for which `init` and `join` choose the value.
+    /// The value is specific to one machine, and `init` or `join` chooses it when setting that machine up.
     Setup,
 }
 
@@ -29,7 +30,7 @@ pub enum Files {
     None,
     /// One or more files or directories that the node reads.
     Read,
-    /// A list of tables, in which these fields name files that the node reads.
+    /// The value is a list of tables. In each table, the fields named here hold paths of files that the node reads.
     ReadIn(&'static [&'static str]),
     /// A directory that the node fills.
     Written,
@@ -38,7 +39,7 @@ pub enum Files {
 }
 
 impl Key {
-    /// Whether a restore brings the value back, with the files that the node reads for it.
+    /// Whether restoring a backup also restores this key's value, and any files that the key tells the node to read.
     #[must_use]
     pub const fn is_restored(&self) -> bool {
         matches!(self.owner, Owner::Cluster | Owner::Hardware)
@@ -61,7 +62,8 @@ impl Key {
 }
 
 impl ServeConfig {
-    /// Every file or directory that the node reads because a key names it, with that key.
+    /// Returns the files and directories that the configuration tells the node to read, each with the key that names
+    /// it.
     #[must_use]
     pub fn files_read(&self) -> Vec<(&'static Key, PathBuf)> {
         let mut found = Vec::new();

@@ -47,7 +47,7 @@ async function news() {
 }
 if (every) setTimeout(news, every);
 
-// A list's cell shows its whole text under the pointer if it is cut off.
+// If a table cell's text is cut off, show the whole text in a tooltip.
 addEventListener('mouseover', ({ target }) => {
   const cell = target.closest?.('td :is(.fit, .clamp)');
   if (cell && !cell.closest('td[title]')) cell.title = cell.scrollHeight > cell.clientHeight + 1 ? cell.textContent : '';

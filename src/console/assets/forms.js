@@ -10,8 +10,8 @@ function offerOwnZone(menu) {
   menu.value = chosen;
 }
 
-// Updates the preview of the rule while the user types. The server renders it, so the rule is read exactly as it will
-// be when the form is saved.
+// Updates the preview of the schedule's rule while the user types. The server renders the preview, so it interprets the
+// rule exactly as it will when the form is saved.
 function previewWhileTyping(form, preview) {
   const isRule = name => /^(before:)?(when|\/rule\/|\/after_schedules|\/run_if|\/schedule_id)/.test(name);
   let timer, pending;
@@ -41,7 +41,8 @@ function previewWhileTyping(form, preview) {
   addEventListener('pageshow', () => preview.firstChild && update());
 }
 
-// While the rule's preview is covered or out of view, repeats its description in `bar`, which holds the Save button.
+// While the preview of the schedule's rule is covered or scrolled out of view, shows the rule's description in `bar`,
+// the strip that holds the Save button.
 function repeatWhileHidden(bar, preview) {
   let isVisible = true;
   function update() {

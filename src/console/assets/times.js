@@ -58,15 +58,16 @@ function showTimes(root) {
   }
   for (const it of all('svg title, [data-utc]')) it.textContent = withChosenZone(it.dataset.utc ||= it.textContent);
   for (const it of all('.heat a')) it.title = inChosenZone(new URLSearchParams(it.search).get('at')).slice(11, 16) + it.title.slice(5);
-  // Hide the time in the schedule's own zone if it equals the time already shown.
+  // A time can be followed by the same time in the schedule's time zone. Hide that second time if both read the same.
   for (const it of all('[data-local]')) it.hidden = it.dataset.local.replace('T', ' ').startsWith(it.parentNode.querySelector('time').textContent);
   for (const it of all('input.when')) {
     if (it.value === (it.dataset.shown ?? it.defaultValue)) it.value = it.dataset.shown = inChosenZone(utcOf(it.defaultValue, 'Z')) || it.value;
   }
 }
 
-// Convert the typed times from the chosen zone to UTC on submit, so that a filter's URL means the same to everybody. An
-// unedited time keeps the value that the server rendered, because its local form can be ambiguous.
+// When a filter form is submitted, convert its times from the chosen zone to UTC, so that the resulting URL means the
+// same to everybody. For a time that the user did not edit, submit the server's original value, because a local time
+// can be ambiguous at a clock change.
 document.querySelector('form:has(input.when)')?.addEventListener('formdata', ({ target, formData }) => {
   for (const it of target.querySelectorAll('input.when')) {
     formData.set(it.name, it.value === it.dataset.shown ? it.defaultValue : utcOf(it.value, isLocalZone() ? '' : 'Z') ?? it.value);

@@ -1,4 +1,5 @@
-//! Adapts the form of a new channel to the chosen type, and checks the channel after it is saved.
+//! Handles the form for a new notification channel. It adapts the fields to the chosen channel type, and checks the
+//! channel after it is saved.
 //!
 //! Invariant: both steps apply only if the submitted form has the input `by-type`. Any other form is sent to the API
 //! unchanged.
@@ -12,8 +13,7 @@ use super::{ActionContext, FormValues};
 use crate::actions::FormField;
 use crate::visitor::{problem, read};
 
-/// The name of an input whose presence means that the form shows only the fields of the chosen
-/// channel type.
+/// The name of a marker input. A form that has this input shows only the fields of the chosen channel type.
 const BY_TYPE: &str = "by-type";
 /// The name of the button that asks for a test message.
 pub(super) const TEST: &str = "test";
@@ -21,7 +21,7 @@ pub(super) const TEST: &str = "test";
 /// may replace that channel.
 pub(super) const SAVED: &str = "saved";
 
-/// The fields that only some types of channel have, each with those types.
+/// The fields that only some channel types have, as (field, channel types separated by spaces).
 const OWN_FIELDS: [(&str, &str); 9] = [
     ("/url", "slack discord teams pagerduty ntfy email webhook"),
     ("/key", "pagerduty ntfy"),
@@ -123,7 +123,8 @@ impl ActionContext<'_> {
         let warning = match warnings.into_iter().next() {
             Some(warning) => warning,
             None => {
-                // The response omits the URL for a user who may not read payloads.
+                // Take the channel's URL from the submitted form, because the API's response omits it for a user who
+                // may not read payloads.
                 let url = sent.get("/url").map(str::trim).filter(|it| !it.is_empty());
                 channel.url = url.map(str::to_owned);
                 let tenant = self.visitor.param("tenant")?;

@@ -12,7 +12,8 @@ use crate::actions::{FieldKind, FormField};
 use crate::formatting::encoded;
 use crate::json_pointers::{at, event_list};
 
-/// The ASCII spellings of the accented letters of European languages, for suggested names.
+/// ASCII replacements for the accented letters of European languages. They are used to suggest a valid name when a name
+/// is rejected.
 #[rustfmt::skip]
 const SPELLINGS: [(&str, &str); 18] = [
     ("äæ", "ae"), ("öøœ", "oe"), ("ü", "ue"), ("ß", "ss"), ("àáâãåăą", "a"), ("çćč", "c"), ("ďđð", "d"), ("èéêëęě", "e"),
@@ -94,7 +95,8 @@ impl FormInput {
             .is_some_and(|all| all.len() <= max)
     }
 
-    /// The checkboxes of events or channels. The chosen channels come first, so that they keep their order.
+    /// The checkboxes of an input for notification events or channels. Channels that are already selected come first,
+    /// so that saving the form does not reorder them.
     pub(super) fn checkboxes(&self) -> Vec<Choice> {
         let is_on = |name: &str| self.words().any(|word| word == name);
         match self.field.kind {
@@ -118,7 +120,8 @@ impl FormInput {
         self.field.kind == FieldKind::Channels && self.offers_at_most(CHECKBOXES_MAX)
     }
 
-    /// The text input's value, without the events and channels that have a checkbox.
+    /// The value to show in the input's text box. It omits the notification events and channels that are shown as
+    /// checkboxes instead.
     pub(super) fn text(&self) -> String {
         match self.field.kind {
             FieldKind::Events => event_list(self.words().filter(|word| !EVENTS.contains(word))),

@@ -201,7 +201,8 @@ async fn submit(
             let body = json!({"keep_old": keep_old, "expires_in": filled(sent, "expires_in")});
             let rotated: NewToken = read(&post(visitor, &format!("{item}:rotate"), body).await)?;
             match rotated.token.person {
-                // For a person, discard the new secret and show a new sign-in link instead.
+                // People sign in with a link, so for a person's token, show a new sign-in link instead of the rotated
+                // secret.
                 Some(true) => invite(visitor, json!({"token": name})).await,
                 _ => show_token(visitor, rotated).await,
             }

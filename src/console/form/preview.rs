@@ -130,8 +130,8 @@ impl ActionContext<'_> {
         let body = json!({
             "rule": self.whole_rule(values, controls),
             "count": 3,
-            // Fall back to a placeholder, because the user may not have typed a name yet. The API accepts `tenant` only
-            // together with `schedule_id`.
+            // Send a placeholder if the user has not typed a valid name yet. `schedule_id` cannot be left out, because
+            // the API accepts `tenant` only together with it.
             "schedule_id": name.unwrap_or("unnamed"),
             "tenant": self.visitor.param("tenant"),
         });
@@ -161,9 +161,9 @@ impl ActionContext<'_> {
         DryRunPreview::read(&reply).ok().filter(|it| it.needs_host)
     }
 
-    /// Returns the channels that the tenant's settings notify when any schedule fails. The flag is true if the settings
-    /// use the event `problem` or `problems`. Such a channel gets two messages if it also gets a schedule's own
-    /// `failed` event.
+    /// Returns the channels that the tenant's settings notify when any schedule fails, and whether those settings use
+    /// the event `problem` or `problems`. If they do, adding one of these channels to a schedule's own `failed` event
+    /// would send it two messages for each failure.
     pub(super) async fn tenant_channels(&self) -> Option<(Vec<String>, bool)> {
         let tenant = self.visitor.param("tenant")?;
         if !self.has_rule() || !self.visitor.may_in("getTenantNotify", Some(tenant)) {

@@ -69,11 +69,12 @@ impl ActionContext<'_> {
         Err(problem)
     }
 
-    /// Turns the error for a queue outside the token's scope into an error at the queue input. The
-    /// API names no field in that error, and the input may be empty, which selects a default queue.
+    /// If the API says that the token may not use the job's queue, returns an error to show beside the form's queue or
+    /// host input. The API's error names no field, and the user may not have typed that queue at all, because an empty
+    /// input selects a default queue.
     async fn queue_error(&self, sent: &FormValues, problem: &Problem) -> Option<FieldError> {
-        // The error about a forbidden notification queue starts with the same text. It has more words after the queue's
-        // name, so the check for a space below excludes it.
+        // Extract the queue's name from the error message. The message about a forbidden notification queue has the
+        // same prefix, but goes on after the name. The check for a space below rules that message out.
         let queue = problem
             .detail
             .strip_prefix("the token does not have access to the queue ")?;

@@ -2,8 +2,8 @@
 //! their values into the API fields `/rule/cron` and `/rule/every`.
 //!
 //! Invariants:
-//! 1. A form without the input `when` is not translated.
-//! 2. If the controls still mean what the stored rule means, the rule keeps its exact text.
+//! 1. If a form lacks the input `when`, which selects the kind of rule, its rule fields are sent as they were typed.
+//! 2. If the controls still describe the same times as the stored rule, saving keeps the stored rule's exact text.
 
 use std::collections::BTreeSet;
 
@@ -26,8 +26,8 @@ pub(crate) const ZONE: &str = "/rule/time_zone";
 const PARENTS: &str = "/after_schedules";
 /// The fields that make a schedule start when its parent schedules finish.
 const PARENT_FIELDS: [&str; 4] = [PARENTS, "/run_if", "/parents_within", "/include_upstream"];
-/// The settings that the form does not show and that only one kind of rule accepts. Each pair holds the field of that
-/// kind of rule, such as `/rule/cron`, and the field of the setting, such as `/rule/dialect`.
+/// Settings that have no input in the form and are valid for only one kind of rule, as (rule field, setting). For
+/// example, `/rule/dialect` is valid only together with `/rule/cron`.
 const HIDDEN_SETTINGS: [(&str, &str); 5] = [
     (EVERY, "/rule/anchor"),
     (CRON, "/rule/dialect"),
@@ -85,8 +85,8 @@ impl FormField {
     }
 }
 
-/// The settings that the form does not show for the rule field `place`, such as `/rule/dialect` for `/rule/cron`. They
-/// must be removed when that rule field is removed.
+/// Returns the settings that belong to the rule field `place` but have no input in the form, such as `/rule/dialect`
+/// for `/rule/cron`. They must be removed when that rule field is removed.
 pub(super) fn hidden_settings(place: &str) -> Vec<&'static str> {
     let own = HIDDEN_SETTINGS.iter().filter(|(rule, _)| *rule == place);
     own.map(|(_, setting)| *setting).collect()
@@ -333,8 +333,8 @@ impl ActionContext<'_> {
         }
     }
 
-    /// Whether `field` is the time of a one-time rule, and the user has changed the time zone. The
-    /// same text then means another instant.
+    /// Whether `field` holds the date and time of a one-time schedule, and the user has changed the form's time zone.
+    /// The field then means a different instant, even if its text is unchanged.
     pub(super) fn moves_single_time(&self, field: &FormField, sent: &FormValues) -> bool {
         let is_changed = |zone: &FormField| {
             let both = sent.text(zone).zip(self.text_before(zone, sent));
@@ -350,8 +350,9 @@ impl ActionContext<'_> {
         fields.any(|field| field.is_rule() && sent.is_set(field.place))
     }
 
-    /// The values to show in the rule's controls, such as time and days. Uses the submitted values in `sent`, unless
-    /// somebody else has changed the rule in the meantime. Otherwise derives them from `inputs`.
+    /// Returns the values to show in the rule's controls, such as time and days. It uses the submitted values in
+    /// `sent`. If nothing was submitted, or somebody else has changed the rule since, it derives them from the rule in
+    /// `inputs`.
     pub(super) fn controls(&self, inputs: &[FormInput], sent: Option<&FormValues>) -> RuleControls {
         let rules = || inputs.iter().filter(|it| it.field.rule_mode().is_some());
         let is_current = |sent: &&FormValues| {

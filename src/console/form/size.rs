@@ -1,14 +1,15 @@
 //! Limits the size of a submitted form. Forms need their own limit, because the memory for parsing a form and rendering
 //! it again does not count against the API's memory budget for requests.
 //!
-//! Invariant: a field that the user did not change does not count towards the limit. The form shows a stored payload
-//! with indentation, which can make it much longer.
+//! Invariant: a field that the user did not change does not count towards the limit. Otherwise a stored payload alone
+//! could exceed the limit, because the form shows it with indentation, which can make it much longer.
 
 use super::{ActionContext, BEFORE, FormValues, plain};
 use crate::actions::{Action, FormField};
 use crate::visitor::{PageError, RequestContext};
 
-/// Maximum number of values in a submitted form. The largest real form, which selects executions, has a tenth as many.
+/// Maximum number of values in a submitted form. This is ten times as many as in the console's largest form, the one
+/// for selecting executions.
 const VALUES_MAX: usize = 10_000;
 /// Maximum size of the entered values: four times the largest payload.
 const ENTERED_BYTES: usize = 1 << 20;

@@ -115,7 +115,8 @@ fn empty_days(counted: &[Day], zone: &str, now: Timestamp) -> Vec<Day> {
         let start = read_local(&format!("{date} 00:00"), zone)?;
         Some((date, start))
     };
-    // Take two extra dates: the local date can be one day ahead of UTC, and that day ends where the next one starts.
+    // Compute midnight for two more dates than there are UTC days. One is needed because the local date can be a day
+    // ahead of UTC, and the other marks the end of the last day.
     let dates = std::iter::successors(Some(first), |at| Some(at.plus(DAY))).take(counted.len() + 2);
     let starts: Vec<_> = dates.filter_map(midnight).collect();
     let pairs = starts.iter().zip(starts.iter().skip(1));
@@ -172,9 +173,9 @@ fn place(day: &Day, runs: &[&Execution], usual: &BTreeSet<i64>, now: Timestamp) 
             let times = (0..number).map(|it| free[(2 * it + 1) * free.len() / (2 * number)]);
             placed.extend(times.map(|at| estimate(at, outcome, 1)));
         } else {
-            // There are more runs to place than known times of day, as for a busy schedule, whose stored runs cover
-            // only its last minutes. Put them in the middle of the UTC day, so that they count for the local day that
-            // overlaps it most.
+            // The schedule's known times of day are too few to give each remaining run its own. That happens for a busy
+            // schedule, whose stored runs cover only the last few minutes. Assume that these runs were in the middle of
+            // the UTC day, so that they count for the local day that overlaps it most.
             let length = day.span.end.min(now).since(day.span.start);
             placed.push(estimate(
                 day.span.start.plus(Millis(length.0 / 2)),

@@ -39,8 +39,9 @@ pub(super) struct ChainDiagram {
 }
 
 impl ChainDiagram {
-    /// Why the schedule `name` was skipped in the chain run that the diagram shows. For a manually started run, the
-    /// schedule's own history does not record the reason.
+    /// Returns why the schedule `name` was skipped in the chain run that the diagram shows, or `None` if it was not
+    /// skipped. The schedule's page needs this because the schedule's own history has no such reason if the chain was
+    /// started manually.
     pub(super) fn why_skipped(&self, name: &str) -> Option<String> {
         let mut all = self.columns.iter().flatten();
         let own = all.find(|it| it.schedule_id == name)?;

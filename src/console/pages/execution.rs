@@ -171,8 +171,8 @@ impl ExecutionPage<'_> {
         known.collect()
     }
 
-    /// Removes the JSON from a command's report, because the page shows it under "Technical
-    /// details". Other reports stay unchanged.
+    /// If the job is a command, removes the JSON sections from `report`, because the page shows that JSON under
+    /// "Technical details". For any other job, returns `report` unchanged.
     fn in_words(&self, report: JobReport) -> JobReport {
         match self.it.command_summary {
             Some(_) => report.without_json(),
@@ -183,8 +183,8 @@ impl ExecutionPage<'_> {
     fn error(&self, attempt: &Attempt) -> JobReport {
         let report = self.in_words(JobReport::of_error(&attempt.error));
         match &self.log {
-            // Omit error text that the log already shows, but only once the execution has finished. Until then the page
-            // refreshes itself without reading the log, so the omitted text would reappear.
+            // Omit error text that the log already shows, but only for a finished execution. The page of an unfinished
+            // one refreshes itself without reading the log, so the text would be omitted at first and then reappear.
             Some(Ok(log)) if self.it.state.is_final() => report.without_text(&log.html),
             _ => report,
         }

@@ -204,8 +204,9 @@ async fn chosen_days(
     )
 }
 
-/// Whether `skip`, a record of consecutive skipped runs, includes a run on `day`. The record stores only the times of
-/// its first and last run. The days in between are assumed to have a run if it has at least as many runs as days.
+/// Whether `skip`, a record of consecutive skipped runs, includes a run on `day`. The record has only the number of
+/// runs and the times of the first and last. If that makes at least one run a day, every day in between is assumed to
+/// have one.
 fn touches(skip: &OccurrenceRecord, day: &Range<Timestamp>) -> bool {
     let Some(from) = skip.nominal_at.or(skip.triggered_at) else {
         return false;

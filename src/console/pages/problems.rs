@@ -257,8 +257,8 @@ impl HealthLookup {
         all
     }
 
-    /// A schedule's health according to the list of problems. Returns `None` if the list is not
-    /// enough, so that a separate request is needed.
+    /// Derives a schedule's health from the list of problems that was already fetched. Returns `None` if that list may
+    /// omit the schedule's problem. The caller must then ask the API about this schedule.
     fn listed_health(&self, tenant: &str, schedule: &Schedule) -> Option<ScheduleHealth> {
         let Some((listed, name)) = self.listed.as_ref().zip(schedule.schedule_id.as_ref()) else {
             return Some(ScheduleHealth::Unknown);

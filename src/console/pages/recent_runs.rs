@@ -13,8 +13,8 @@ use crate::visitor::{PageError, RequestContext};
 
 /// Number of recent runs on a schedule's page.
 const HISTORY: &str = "10";
-/// For a schedule that runs on every host: how many of a run's unfinished jobs are read, at most, to find one that is
-/// running.
+/// A schedule that runs on every host creates one job for each host. To find out whether such a run is in progress, the
+/// console checks at most this many of its unfinished jobs.
 const OPEN_HOSTS: &str = "10";
 
 /// One entry in a schedule's history: a run, or a series of consecutive skipped runs. The duration, attempts and error
@@ -28,7 +28,7 @@ pub(super) struct RecentRun {
     pub(super) attempts: u32,
     /// The latest error, unless a later attempt succeeded.
     pub(super) error: Option<ErrorLine>,
-    /// In a run on every host: the first host that failed, to which `error` belongs.
+    /// For a schedule that runs on every host: the first host on which this run failed. `error` is that host's error.
     pub(super) failed_host: Option<String>,
 }
 
@@ -60,8 +60,8 @@ impl RecentRun {
         run
     }
 
-    /// For a run on every host, fills in whether it is running and its first failure, from the
-    /// hosts' jobs. Such a run has no attempts of its own.
+    /// Fills in the details of a run that has one job on each host: whether it is running, and its first failure. They
+    /// are read from the hosts' jobs, because the run itself has no attempts.
     async fn add_hosts(&mut self, visitor: &RequestContext, tenant: &str, run: &Execution) {
         let batch = &run.execution_id;
         if run.finished_at.is_none() && runs_on_a_host(visitor, tenant, batch).await {
@@ -103,8 +103,8 @@ async fn members(
     found.map(|page| page.items).unwrap_or_default()
 }
 
-/// Whether any host is running its job of `batch`. An unfinished job does not prove that, because it may be waiting for
-/// an offline host.
+/// Whether any job of `batch`, which has one job for each host, is running now. It is not enough that a job is
+/// unfinished, because it may be waiting for an offline host.
 async fn runs_on_a_host(visitor: &RequestContext, tenant: &str, batch: &str) -> bool {
     let open = members(visitor, tenant, batch, "open", OPEN_HOSTS).await;
     for id in open.into_iter().filter_map(|it| it.execution_id) {

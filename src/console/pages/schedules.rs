@@ -56,7 +56,8 @@ impl ScheduleRow {
         (!text.is_empty() && !is_imported).then_some(text)
     }
 
-    /// The schedule's display name: its key if it has one, because its id is then a hash.
+    /// The name to display: the schedule's key if it has one, and otherwise its id. A schedule with a key has only a
+    /// hash as its id.
     fn title(&self) -> &str {
         self.schedule.schedule_key.as_deref().unwrap_or(&self.name)
     }
@@ -106,8 +107,8 @@ impl ScheduleRow {
         }
     }
 
-    /// Finds out whether the schedule has a running job, and shows that in its badge unless the
-    /// badge shows something more important.
+    /// Finds out whether the schedule has a running job. If so, and its status badge reports nothing wrong, the badge
+    /// changes to show that it is running.
     async fn check_running(&mut self, visitor: &RequestContext, tenant: &str) {
         self.is_running = self.status.open.total > 0
             && match self.schedule.each {

@@ -1,4 +1,5 @@
-//! Finds the job or dead letter that blocks a sequence. The pages of the sequence and of its jobs show it.
+//! Finds the job or dead letter that blocks a sequence. The console shows this blocker on the sequence's page, and on
+//! the pages of the sequence's jobs.
 
 use punctual_wire::v1::Execution;
 use punctual_wire::{ExecutionState, ExplainedGate, Explanation, Page};
@@ -8,8 +9,8 @@ use crate::formatting::encoded;
 use crate::layout::Button;
 use crate::visitor::RequestContext;
 
-/// Finds the failed `sequence` check in a job's explanation, even if it is not the first failed check. It means that
-/// the job waits for an earlier job of its sequence.
+/// A job's explanation lists the checks that the job must pass to start. Returns the `sequence` check if it failed,
+/// which means that the job waits for an earlier job of its sequence. Other checks may have failed too.
 pub(super) fn awaited_turn(explained: &Explanation) -> Option<&ExplainedGate> {
     let mut gates = explained.gates.iter();
     gates.find(|it| it.gate == "sequence" && !it.passed)
@@ -33,8 +34,8 @@ impl HeldSequence {
         let is_kept = first.state == ExecutionState::DeadLettered;
         let dead_letter = match first.state {
             ExecutionState::DeadLettered => first.execution_id,
-            // The first listed job is waiting, so retention has deleted the dead letter that blocks it. The job's
-            // explanation still has the dead letter's id.
+            // A blocking dead letter is normally listed first. If a waiting job comes first instead, retention has
+            // deleted the dead letter. Get the dead letter's id from the waiting job's explanation.
             ExecutionState::Waiting => {
                 let explain = format!("{path}/{}:explain", encoded(&first.execution_id));
                 let explained: Explanation = visitor.try_get(&explain, &[]).await?;

@@ -1,9 +1,9 @@
 //! Signs a person in with the link from `punctual invite person`.
 //!
-//! Opening the link does not use it up, so a chat program's link preview is harmless. Opening it only stores a random
-//! seed in a cookie. The session's token is derived from that seed when the person confirms. A browser that rejects
-//! cookies therefore cannot waste the link. After a double click or a failover, the same browser gets the same session
-//! from any node.
+//! The link works only once, but merely opening it does not use it up, so a chat program's link preview is harmless.
+//! Opening it stores a random seed in a cookie. When the person confirms, the session's token is derived from that
+//! seed. A browser that rejects cookies has no seed, so it cannot confirm and waste the link. If the confirmation is
+//! repeated, after a double click or a failover, any node derives the same session from the seed.
 
 use askama::Template;
 use punctual_api::access::{Credential, new_secret};
@@ -112,8 +112,8 @@ async fn draw(
         let own = visitor.try_get::<Token>("/v1/tokens:self", &[]).await;
         page.current = own.map(|it| it.parent.unwrap_or(it.token));
     }
-    // Redirect a person who is already signed in, because people reuse the link to find the
-    // console.
+    // People reuse their sign-in link as a bookmark for the console. If the invited person is already signed in,
+    // redirect them to the home page.
     let is_signed_in = page.current == text.person;
     if is_signed_in
         && token_in(visitor.cookies(), visitor.cluster()) == Some(text.token(&seed).as_str())
@@ -123,7 +123,8 @@ async fn draw(
     let mut status = 200;
     match redeem(visitor, &text, &seed, true).await {
         Ok(settings) => (page.person, page.invitation) = (settings.person, Some(text.encode())),
-        // The person has used this link before, and the seed cookie has since expired.
+        // The link no longer works, but its person is signed in, so go to the home page. This happens if they open
+        // their used link after its seed cookie has expired.
         Err(PageError::Problem(why)) if why.status == 401 && is_signed_in => {
             return Err(PageError::Redirect("/".to_owned()));
         }

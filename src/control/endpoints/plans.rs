@@ -202,8 +202,8 @@ async fn schedule_warnings(
     plan: &str,
     which: Changes,
 ) -> Result<PlanWarnings, Error> {
-    // Read schedules from the live state, even in a dry run, whose private copy of the state is locked while the plan
-    // is read from it. Both have the same schedules, because planning changes none.
+    // A dry run keeps its plan in a private copy of the state, which is locked while the plan is read. So read the
+    // schedules from the live state instead. They are the same in both, because making a plan changes no schedule.
     let live = Call {
         dry_run: None,
         ..call.clone()

@@ -79,8 +79,8 @@ impl IgnoredFlags {
     }
 }
 
-/// Returns the dotted JSON paths, such as `timeouts.start`, of the values that the flags set (`default`) and that the
-/// job's line (`own`) omits or changes. `path` is the path of the field being compared.
+/// Compares the value that the flags give to the field `path` (`default`) with its value in a line of the job file
+/// (`own`). Returns the JSON paths, such as `timeouts.start`, of the flags' values that the line omits or changes.
 fn lost(path: &str, default: &Value, own: &Value) -> Vec<String> {
     match default.as_object() {
         Some(fields) => fields

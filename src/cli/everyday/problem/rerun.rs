@@ -10,14 +10,14 @@ use crate::output::Output;
 use punctual_client::{Client, Error};
 use punctual_wire::v1::{LostRun, RerunProblem, RerunResult};
 
-/// Maximum number of runs that are printed under each heading. A dry run prints all that the server returned.
+/// Maximum number of runs printed in each list, such as "runs to repeat". A dry run ignores this limit.
 const LISTED: usize = 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct RerunArgs {
     /// Problem id, as shown by `status` or `problem list`.
     problem: String,
-    /// Also resume the problem's schedules that paused themselves.
+    /// Also resume the affected schedules that were paused automatically.
     #[arg(long)]
     resume: bool,
     /// Maximum number of runs started per second.

@@ -24,7 +24,7 @@ pub(crate) struct ListSchedulesArgs {
     /// Only schedules of this schedule group. The table then shows their keys.
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["command", "host", "contains"])]
     schedule_group: Option<String>,
-    /// Only the schedule with this key, in --schedule-group or else in each group.
+    /// Only schedules with this key. Searches every schedule group, unless you give --schedule-group.
     #[arg(long, value_name = "KEY", conflicts_with_all = ["command", "host", "contains"])]
     schedule_key: Option<String>,
 }

@@ -92,7 +92,8 @@ struct ScheduleFieldArgs {
     rule: RuleArgs,
     #[command(flatten)]
     command: CommandArgs,
-    /// Job kind, which selects the worker's handler (default: the schedule's name, or GROUP if that is GROUP=KEY).
+    /// Job kind, which selects the worker's handler. The default is the schedule's name, or GROUP for a schedule given
+    /// as GROUP=KEY.
     #[arg(long)]
     kind: Option<String>,
     /// Queue for the schedule's executions.
@@ -133,7 +134,7 @@ struct ScheduleFieldArgs {
     /// default for a command; --long-history=false turns it off.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     long_history: Option<bool>,
-    /// Schedule group. Schedules of one group that fail alike are one problem.
+    /// Schedule group. If several schedules of a group fail with the same error, they are reported as one problem.
     #[arg(long, value_name = "GROUP")]
     schedule_group: Option<String>,
     /// Add a label. Repeatable.

@@ -7,13 +7,15 @@ use crate::failure::Failure;
 use punctual_base::ids::Kind;
 use punctual_client::{Client, ListFilter};
 
-/// A schedule's name or key, for a command that has its own `--schedule-group`.
+/// The arguments that identify a schedule by name or by key. They omit `--schedule-group`, which the enclosing command
+/// defines.
 #[derive(Debug, Args)]
 pub(super) struct NameOrKey {
     /// Schedule name, or GROUP=KEY. A name has lowercase letters, digits, '.', '_' and '-'.
     #[arg(required_unless_present = "schedule_key")]
     schedule: Option<String>,
-    /// The schedule's key, instead of its name. Add --schedule-group to create it, or if several groups have the key.
+    /// Identify the schedule by its key instead of its name. You also need --schedule-group to create the schedule, or
+    /// if several groups have this key.
     #[arg(long, value_name = "KEY", conflicts_with = "schedule")]
     schedule_key: Option<String>,
 }
@@ -30,8 +32,8 @@ impl NameOrKey {
             return Ok(self.schedule.clone().unwrap_or_default());
         };
         if let Some(group) = group {
-            // Validate the group's name, because a `=` in it would make `GROUP=KEY` name a key of
-            // another group.
+            // Validate the group's name. If it contained `=`, the server would split `GROUP=KEY` at the wrong place and
+            // use another group.
             Kind::new(group).map_err(|why| Failure::usage(format!("--schedule-group {why}")))?;
             return Ok(format!("{group}={key}"));
         }

@@ -1,5 +1,5 @@
-//! Prints advice after a bulk pause of schedules: what happens to their runs, and how to resume only these schedules,
-//! without those that users paused separately.
+//! Prints advice after a bulk pause of schedules. It says what happens to their runs, and gives a command that resumes
+//! them without also resuming the schedules that users paused separately.
 
 use crate::output::Output;
 use crate::suggestion;
@@ -8,8 +8,8 @@ use punctual_wire::v1::{CreateOperation, Operation};
 use punctual_wire::{OperationAction, OperationFilter};
 
 pub(super) async fn show(pause: &Operation, client: &Client, output: &Output) {
-    // Print no advice with JSON output, because scripts may merge standard error into it. The JSON already has the
-    // operation's id.
+    // Print no advice with JSON output: it would corrupt the JSON for a script that merges standard error into standard
+    // output. The JSON already has the operation's id, which is needed to resume the schedules.
     if pause.action != OperationAction::PauseSchedules || output.is_json() {
         return;
     }

@@ -34,12 +34,13 @@ pub(crate) enum ImportCommand {
         /// Time zone of kube-controller-manager, used for CronJobs without a timeZone.
         #[arg(long, value_name = "ZONE", default_value = "UTC")]
         time_zone: String,
-        /// Make each run name its CronJob, instead of carrying a copy of the Job. `punctual worker --kubernetes` then takes
-        /// the template from the live CronJob, and Kubernetes retries the pods.
+        /// Store only the CronJob's name in each run, instead of a copy of its Job template.
+        /// `punctual worker --kubernetes` then reads the template from the live CronJob, and Kubernetes retries failed
+        /// pods.
         #[arg(long)]
         by_name: bool,
-        /// Do not pause an existing schedule because its CronJob is suspended. Use it to import again after you have
-        /// suspended the originals.
+        /// Keep an already imported schedule active even if its CronJob is now suspended. Use this flag to import again
+        /// after you have suspended the original CronJobs.
         #[arg(long)]
         keep_active: bool,
     },

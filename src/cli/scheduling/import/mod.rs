@@ -132,8 +132,8 @@ pub(crate) async fn run(
         }
         false => Vec::new(),
     };
-    // Import errors normally prevent pruning, which deletes the schedules that are no longer in the files. The
-    // exception is the error for a schedule that a manifest manages.
+    // Pruning deletes the schedules that are no longer in the files, and any import error normally prevents it. An
+    // error that only says that a manifest manages the schedule does not prevent it.
     let is_managed = |o: &ScheduleResult| o.result.problem.as_ref().is_some_and(server::is_managed);
     let refused = outcomes
         .iter()
