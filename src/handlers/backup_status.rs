@@ -53,13 +53,15 @@ pub(super) fn write_routes() -> [Route; 3] {
             "/v1/cluster/backup:confirm-off",
             "confirmBackupsOff",
             handler!(confirm_off, Small),
-            "Confirms that scheduled backups were switched off on purpose. The next scheduled backup makes them expected again.",
+            "Confirms that scheduled backups were switched off on purpose, so that their absence is not reported as a \
+             problem. If a scheduled backup runs later, the cluster expects backups again.",
         ),
         write(
             "/v1/cluster/backup:confirm-uploads-off",
             "confirmUploadsOff",
             handler!(confirm_uploads_off, Small),
-            "Confirms that uploads of backups were switched off on purpose. The next upload makes them expected again.",
+            "Confirms that uploads of backups were switched off on purpose, so that their absence is not reported as a \
+             problem. If a backup is uploaded later, the cluster expects uploads again.",
         ),
     ]
 }

@@ -30,8 +30,9 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("POST", "/v1/cluster/restore:continue", "continueRestore", handler!(proceed, Small))
             .summary(
                 "cluster",
-                "Ends the hold after a restore, and runs or skips the work from the backup. The hold lasts until all work is \
-                 handled; `GET /v1/cluster/restore` shows when. Nothing changes if the cluster is not held.",
+                "Ends the hold after a restore, and runs or skips the work from the backup. The hold ends once that \
+                 choice has been applied to all work; poll `GET /v1/cluster/restore` until `held` is false. Nothing \
+                 changes if the cluster is not held.",
             )
             .writes()
             .needs(Permission::Administer)

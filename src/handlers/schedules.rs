@@ -92,7 +92,8 @@ fn puts() -> Vec<Route> {
         )
         .summary(
             "schedules",
-            "Creates a schedule. An omitted name is derived from its group and key, or else generated.",
+            "Creates a schedule. If `schedule_id` is omitted, it is derived from `schedule_group` and `schedule_key`, \
+             or generated if there is no key.",
         )
         .writes()
         .param("create_paused", "boolean", CREATE_PAUSED)

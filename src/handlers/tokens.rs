@@ -65,7 +65,8 @@ pub(crate) fn routes() -> Vec<Route> {
             "/v1/tokens/{token}:rotate",
             "rotateToken",
             handler!(rotate, Small),
-            "Replaces a token's secret, and optionally its expiry. The old secret, and the tokens derived with it, expire after `keep_old`.",
+            "Replaces a token's secret, and optionally its expiry. The old secret, and the tokens already derived \
+             from this token, stay valid for at most the duration `keep_old`. For a person's token, they expire at once.",
         ))
         .optional_request::<v1::RotateToken>()
         .errors(&[Code::TokenNotFound, Code::Forbidden]),

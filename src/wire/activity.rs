@@ -17,8 +17,9 @@ pub struct RecentActivity {
     pub is_counted: bool,
     /// Up to 15 schedules that had an outcome in these hours: first those with failures, then the least frequent.
     pub schedules: Vec<ScheduleActivity>,
-    /// Whether `schedules` may be incomplete. That list is limited to 15. Also, the server examines only schedules that
-    /// have no group, and only the first 200 of them, ordered by tenant and name.
+    /// Whether `schedules` may omit some schedules that had an outcome. That list has at most 15 schedules, chosen from
+    /// the first 200 that have no group. The server counts those 200 one tenant at a time, in order of schedule name.
+    /// Schedules in a group are never listed, and do not make this field true.
     pub has_more_schedules: bool,
     /// Up to 10 running executions in the order of their ids, without payloads.
     pub running: Vec<Execution>,

@@ -32,8 +32,9 @@ object! {
         pub request_id: Option<String>,
         /// For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`.
         pub filter: Option<String>,
-        /// Further information, depending on the action: the provider's error, the fields that a write replaced, or a
-        /// schedule's new generation and changed fields. `null` if the token cannot read payloads.
+        /// Further information about the action, such as an external provider's error, the fields that a write to an
+        /// external job replaces, or a schedule's new generation and changed fields. `null` if there is none, or if the
+        /// token cannot read payloads.
         pub detail: Option<String>,
     }
 }

@@ -35,11 +35,13 @@ pub struct Explanation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ExplainedGate {
-    /// Its name: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`, `tenant_pause`, `queue_pause`, `kind_pause`, `key_pause`, `queue_access`,
-    /// `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`,
-    /// `kind_throttle`, `key_throttle`, `queue_brake`, `kind_brake`, `key_brake`,
-    /// `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of schedules also
-    /// `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
+    /// The name of the condition: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`,
+    /// `tenant_pause`, `queue_pause`, `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`,
+    /// `queue_limit`, `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`,
+    /// `key_throttle`, `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`,
+    /// `queue_key_rate`, `memory` or `worker`. Schedules also have `schedule_pause`, `completed`, `parents`, `quota`
+    /// and `latest_run`. A failed `latest_run` reports a problem, but does not block the next run. More names may be
+    /// added.
     pub gate: String,
     /// Whether the condition is met.
     pub passed: bool,

@@ -57,7 +57,8 @@ pub struct NewInvitation {
     pub secret: String,
     /// The invitation's name and purpose.
     pub invitation: Invitation,
-    /// For a person: the link that signs a browser in. It contains the secret, and `punctual join` accepts it too.
+    /// For a person's invitation: a link that signs the person in to the console. The link contains the invitation's
+    /// secret, and can also be passed to `punctual join`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
 }

@@ -65,7 +65,7 @@ object! {
         /// The new `rule.jitter`; `0s` removes it. A run whose scheduled time has passed keeps its due time.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub jitter: Option<Span>,
-        /// The new schedule group. A schedule with a `schedule_key` keeps its group.
+        /// The group to move the schedules to. Schedules that have a `schedule_key` stay in their current group.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub schedule_group: Option<String>,
     }
@@ -113,7 +113,9 @@ object! {
         /// With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub scan_cursor: Option<String>,
-        /// Only the schedules of this schedule group, in addition to `filter`.
+        /// Limits the operation to the schedules of this group. `filter` still applies. With `replay`, it selects each
+        /// schedule's latest failed run, unless a later run succeeded, a user paused the schedule, or a one-time
+        /// schedule was moved to another time. Not allowed with `cancel` or `discard`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub schedule_group: Option<String>,
     }

@@ -94,7 +94,8 @@ pub struct Overview {
     /// The number of expiries that did not fit in `deadlines`. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub more_deadlines: Option<u64>,
-    /// Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels.
+    /// Warnings about the set-up, such as a joined host that has not connected. These warnings are never sent to
+    /// notification channels.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<crate::Warning>,
     /// The nodes whose cluster-wide settings differ from the leader's. Absent if there are none, or if the token is limited

@@ -39,8 +39,8 @@ pub struct Manifest {
     pub expected_version: Option<u64>,
     /// For an external job: its name at the provider. By default, it is derived from `name`.
     pub external_name: Option<String>,
-    /// For a schedule: keep it, but paused, or disabled at its provider. A paused schedule is listed as a problem, unless it
-    /// has the label `punctual.disabled-reason`.
+    /// Only for a schedule. If true, the schedule is kept but does not run: Punctual pauses it, or disables it at its
+    /// external provider. A paused schedule is listed as a problem, unless it has the label `punctual.disabled-reason`.
     pub disabled: Option<bool>,
     /// For an external job: what to do when someone changes it at the provider. The default is `approval` if the job was deleted
     /// or its `class` begins with `prod`, and otherwise `automatic`.

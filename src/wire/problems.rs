@@ -96,7 +96,8 @@ pub struct OpenProblems {
     /// The number of expiries that did not fit in `deadlines`. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub more_deadlines: Option<u64>,
-    /// Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels.
+    /// Warnings about the set-up, such as a joined host that has not connected. These warnings are never sent to
+    /// notification channels.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<crate::Warning>,
 }
@@ -132,7 +133,8 @@ pub struct AcknowledgeProblems {
 #[serde(default)]
 #[non_exhaustive]
 pub struct AcknowledgedProblems {
-    /// The number of problems that this request acknowledged. A replayed response has 0.
+    /// The number of problems that this request acknowledged. It is 0 if the request repeats a completed one with the
+    /// same idempotency key.
     pub acknowledged: u64,
     /// The number of matching problems that were skipped, because they cannot be acknowledged or the token lacks
     /// permission.

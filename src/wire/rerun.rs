@@ -31,7 +31,7 @@ pub struct RerunResult {
     /// Whether the server stopped counting early, so that `count` is a lower bound. The runs and jobs that were not
     /// counted are still repeated.
     pub at_least: bool,
-    /// The first 1,000 runs and jobs to repeat.
+    /// The runs and jobs to repeat. Only the first 1,000 are listed.
     pub runs: Vec<LostRun>,
     /// The number of schedules to resume.
     pub resumed: u64,
@@ -44,7 +44,7 @@ pub struct RerunResult {
     pub operations: Vec<String>,
 }
 
-/// A run or one-off job that belongs to a problem.
+/// A schedule's run or a one-off job that is part of a reported problem, usually because it failed or was missed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]

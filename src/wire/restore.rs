@@ -13,7 +13,7 @@ use crate::Instant;
 pub struct RestoreStatus {
     /// When the cluster was last restored; `null` if no restore is recorded.
     pub restored_at: Option<Instant>,
-    /// The time of the restored state. Writes between this time and `restored_at` are lost.
+    /// The point in time to which the cluster was restored. Writes between this time and `restored_at` are lost.
     pub state_at: Option<Instant>,
     /// Whether the cluster is on hold after the restore. No job starts until an admin ends the hold with
     /// `POST /v1/cluster/restore:continue`.
@@ -27,7 +27,8 @@ pub struct RestoreStatus {
     pub interrupted_jobs: u64,
     /// The number of jobs from the backup that were cancelled because an admin chose to skip them.
     pub skipped_jobs: u64,
-    /// The work that would start; `null` unless the cluster is held and waits for an admin.
+    /// The work that would start if an admin ended the hold and chose `run`. `null` unless the cluster is on hold after
+    /// a restore and waits for that decision.
     pub work: Option<RestoredWork>,
 }
 
@@ -41,7 +42,7 @@ pub struct RestoredWork {
     pub schedules: Vec<MissedRuns>,
     /// The number of such schedules.
     pub schedule_count: u64,
-    /// Whether counting stopped early, so that more schedules may have missed runs.
+    /// Whether counting stopped early. If true, more schedules may have missed runs than `schedule_count` says.
     pub at_least: bool,
     /// The unfinished jobs of each tenant and queue, largest first. They include jobs submitted since the restore, which
     /// are never skipped.
@@ -78,7 +79,8 @@ pub struct MissedRuns {
     /// How many of the missed runs were due before the restore, and so may already have run. Only these runs can be
     /// skipped.
     pub before_restore: u64,
-    /// How many of the missed runs would start, according to the schedule's policy for missed runs.
+    /// How many of the missed runs would start under the schedule's `misfire` policy. It is 0 while the tenant or the
+    /// cluster is paused.
     pub would_start: u64,
     /// Whether counting stopped early, so that the counts are lower bounds.
     pub at_least: bool,
@@ -103,7 +105,7 @@ pub struct UnfinishedJobs {
     pub running: u64,
     /// Jobs that wait for another attempt.
     pub retrying: u64,
-    /// Jobs that wait for their time, or for other jobs.
+    /// The number of jobs that are not due yet, or that wait for other jobs.
     pub delayed: u64,
 }
 
@@ -116,7 +118,7 @@ pub struct UnfinishedChange {
     pub id: String,
     /// The operation's tenant; `null` for a plan.
     pub tenant: Option<String>,
-    /// The operation's action and filter, or the plan's status.
+    /// For a bulk operation, its action and filter. For a plan, its status.
     pub description: String,
     /// The number of items that are done.
     pub done: u64,
@@ -129,7 +131,8 @@ pub struct UnfinishedChange {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ContinueRestore {
-    /// `run` or `skip`: what happens to the work from the backup. Required.
+    /// Whether to `run` or `skip` the unfinished work from the backup, and the scheduled runs that were missed before
+    /// the restore. Required.
     pub action: String,
     /// Schedules that get the opposite of `action`: they are skipped if it is `run`, and run if it is `skip`. Write
     /// each as `TENANT/SCHEDULE`, or as `SCHEDULE` for the tenant `default`. At most 1,000.

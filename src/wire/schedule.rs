@@ -27,8 +27,8 @@ object! {
         pub tenant: Option<String>,
         /// Free text, at most 1 KiB.
         pub description: Option<String>,
-        /// Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
-        /// the schedule by its group and key.
+        /// The job kind, which selects the worker's handler. Default: the schedule's id, or `schedule_group` if the
+        /// request names the schedule by its group and key.
         pub kind: Option<String>,
         /// The queue for the schedule's executions. A queue is created on first use.
         pub queue: Option<String>,
@@ -127,8 +127,9 @@ object! {
         /// can be listed and changed together. Those that fail in the same way are reported as one problem.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub schedule_group: Option<String>,
-        /// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
-        /// from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for that id.
+        /// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is
+        /// derived from the group and the key, and the schedule keeps both until it is deleted. In a URL path, you can
+        /// write `GROUP=KEY` in place of that id.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub schedule_key: Option<String>,
     }
@@ -449,7 +450,7 @@ object! {
 }
 
 object! {
-    /// A schedule group. It exists as long as a schedule names it.
+    /// A named group of schedules. It exists as long as at least one schedule has that name as its `schedule_group`.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
     #[non_exhaustive]
     pub struct ScheduleGroup {
@@ -471,7 +472,7 @@ pub struct ScheduleResult {
     /// `created`, `updated`, `unchanged` or `skipped`; for a deletion, `deleted` or `absent`. `null` if rejected.
     #[serde(default)]
     pub outcome: Option<String>,
-    /// The schedule's revision after the write; `null` if the item was rejected, skipped or deleted.
+    /// The schedule's revision after the write; `null` if the item was rejected or skipped, or is a deletion.
     #[serde(default)]
     pub revision: Option<String>,
     /// The item's HTTP status, and the error if it was rejected.

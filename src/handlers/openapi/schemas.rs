@@ -231,8 +231,9 @@ fn add_warnings(schemas: &mut Map<String, Value>) {
         "type": "array",
         "items": {"$ref": format!("{PREFIX}Warning")},
         "readOnly": true,
-        "description": "Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be \
-            delivered as written, or why something was left out for lack of memory. Only in the response to a write, and only if there are any.",
+        "description": "Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or \
+            notification that cannot be delivered as written, or something left out for lack of memory. Present only \
+            in the response to a write, and only if there are any.",
     });
     for name in [
         "Batch",

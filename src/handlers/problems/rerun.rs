@@ -42,7 +42,8 @@ pub(super) fn route() -> Route {
     Route::new("POST", "/v1/problems/{problem}:rerun", "rerunProblem", handler!(rerun, Small))
         .summary(
             "cluster",
-            "Repeats a problem's lost work: the latest lost run of each schedule and host, and each lost one-off job. Repeating the request is safe.",
+            "Reruns a problem's failed or missed work: the latest such run of each schedule and host, and each such \
+             one-off job. Repeating the request is safe.",
         )
         .writes()
         .needs(Permission::Produce)
