@@ -66,7 +66,8 @@ pub(crate) fn routes() -> Vec<Route> {
             "rotateToken",
             handler!(rotate, Small),
             "Replaces a token's secret, and optionally its expiry. The old secret, and the tokens already derived \
-             from this token, stay valid for at most the duration `keep_old`. For a person's token, they expire at once.",
+             from this token, stay valid for at most the duration `keep_old`. For a person's token, they expire at \
+             once.",
         ))
         .optional_request::<v1::RotateToken>()
         .errors(&[Code::TokenNotFound, Code::Forbidden]),
