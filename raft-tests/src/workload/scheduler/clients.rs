@@ -36,6 +36,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::{sleep, timeout};
 
+use super::starvation::AbandonedClaim;
 use super::{CHAIN_DELAY, CHAINED, STEADY, SchedulerWorkload, WorkloadState, steady};
 use crate::sim::World;
 
@@ -430,7 +431,7 @@ impl Client {
     /// Runs a worker, which claims jobs and then randomly completes, fails, releases, renews or abandons them.
     async fn work(mut self, number: u64, stop: &Mutex<bool>) {
         let worker = name(WorkerId::new(&format!("worker-{number}")));
-        let (mut calls, mut hung_up_at) = (0_u64, None);
+        let (mut calls, mut abandoned) = (0_u64, Vec::new());
         let mut reports: Vec<ReportItem> = Vec::new();
         while !*stop.lock() {
             let Some((leader, replica)) = self.leader() else {
@@ -461,6 +462,7 @@ impl Client {
                 0 => Duration::from_millis(self.rng.random_range(1..40)),
                 _ => REQUEST_TIMEOUT,
             };
+            let max = claim.max;
             match timeout(patience, leader.claim(claim)).await {
                 Ok(Ok(claimed)) => {
                     reports.clear();
@@ -468,7 +470,7 @@ impl Client {
                         let WorkloadState {
                             stranded, witness, ..
                         } = &*self.workload.shared;
-                        stranded.check(&self.world, witness, &replica, (&worker, hung_up_at));
+                        stranded.check(&self.world, witness, &replica, &worker, &abandoned);
                     }
                     for granted in &claimed.leases {
                         self.handle(&leader, &worker, granted, &mut reports).await;
@@ -476,7 +478,8 @@ impl Client {
                 }
                 Ok(Err(_)) => self.pause(10..80).await,
                 Err(_) => {
-                    hung_up_at = Some(replica.view().2);
+                    let index = replica.view().2;
+                    abandoned.push(AbandonedClaim { index, max });
                     self.world.counters().add("hang_ups", 1);
                 }
             }

@@ -22,6 +22,14 @@ const ENTRIES: u64 = 10;
 /// The leader's term, an execution's id, and the fencing token of its last lease.
 type WaitingExecution = (u64, ExecutionId, Option<u64>);
 
+/// A claim during which the worker disconnected.
+pub(super) struct AbandonedClaim {
+    /// The leader's log index at that moment.
+    pub(super) index: u64,
+    /// The number of leases that the claim asked for.
+    pub(super) max: u32,
+}
+
 /// The executions that were ready at the last empty claim, each with the time and log index at which it was first
 /// skipped.
 #[derive(Default)]
@@ -29,26 +37,25 @@ pub(super) struct StarvationChecker(Mutex<BTreeMap<WaitingExecution, (u64, u64)>
 
 impl StarvationChecker {
     /// Checks for starved executions after a claim by `worker` returned nothing. `replica` is the leader's state.
-    /// `hung_up_at` is the log index at which the worker last disconnected during a claim.
     pub(super) fn check(
         &self,
         world: &World,
         witness: &EntryChecker,
         replica: &Replica,
-        (worker, hung_up_at): (&WorkerId, Option<u64>),
+        worker: &WorkerId,
+        abandoned: &[AbandonedClaim],
     ) {
         let (view, _, index) = replica.view();
-        // The leases for the abandoned claim take up the worker's slots before the state shows them.
-        if hung_up_at.is_some_and(|at| index < at + ENTRIES) {
-            return;
-        }
+        // The leases for an abandoned claim take up the worker's slots before the state shows them.
+        let recent = abandoned.iter().filter(|it| index < it.index + ENTRIES);
+        let being_granted: usize = recent.map(|it| it.max as usize).sum();
         let memory = replica.memory();
         let held = memory
             .leases_by_worker
             .get(worker)
             .map_or(0, |held| held.len());
         let no = memory.queue_numbers.get(&queue());
-        let Some(no) = no.filter(|_| held < SLOTS as usize) else {
+        let Some(no) = no.filter(|_| held + being_granted < SLOTS as usize) else {
             return;
         };
         let wanted = page::ReadyPageRequest {
