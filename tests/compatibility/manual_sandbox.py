@@ -4,6 +4,7 @@ import contextlib
 import os
 import re
 import secrets
+import signal
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -111,14 +112,30 @@ class Sandbox:
             finally:
                 process.kill()
 
+    def may_stop(self, process: subprocess.Popen[bytes], script: str) -> bool:
+        """Whether the script succeeds or the process exits. The script may wait for that process, so it ends with it."""
+        with subprocess.Popen(
+            ["bash", "-euc", FUNCTIONS + script],
+            cwd=self.folder,
+            env=self.environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        ) as probe:
+            try:
+                until(f"the end of {script}", lambda: probe.poll() is not None or process.poll() is not None)
+            finally:
+                if probe.poll() is None:
+                    os.killpg(probe.pid, signal.SIGKILL)
+        return probe.returncode == 0 or process.poll() is not None
+
     def run(self, line: str, stdin: str = "", stop_when: str = "") -> tuple[int, str, str]:
         """Returns the exit code, the output and the error output."""
         with self.started(line, "output", stdin) as process:
             if stop_when:
                 self.environment["PID"] = str(process.pid)
-                until(
-                    f"{stop_when} after {line}", lambda: process.poll() is not None or self.shell(stop_when).returncode == 0
-                )
+                until(f"{stop_when} after {line}", lambda: self.may_stop(process, stop_when))
                 process.terminate()
             code = process.wait(PATIENCE)
         return code, (self.folder / "output").read_text(), (self.folder / "output.errors").read_text()
