@@ -73,7 +73,7 @@ fn compare(
 fn readable(json: &Json, is_payload: bool) -> String {
     match json.parse::<String>() {
         _ if json.is_null() => "none".to_owned(),
-        Ok(text) if !is_payload => text,
+        Ok(text) if !is_payload && !text.is_empty() => text,
         _ => json.text().to_owned(),
     }
 }
@@ -117,6 +117,8 @@ mod tests {
             ]
         );
         assert!(changes(before, before, &[]).is_empty());
+        let emptied = changes(r#"{"description":"x"}"#, r#"{"description":""}"#, &[]);
+        assert_eq!(emptied, [r#"description: x → """#]);
     }
 
     #[test]
