@@ -69,7 +69,7 @@ pub(super) fn compare(
 /// Checks at startup that the state has all the entries that were purged from the log.
 ///
 /// # Errors
-/// [`Fault::Lost`], with recovery instructions.
+/// Damage to the state store, or [`Fault::Lost`] with recovery instructions if the store is merely empty.
 pub(super) fn check_purged(
     log: &dyn LogStore,
     machine: &dyn ReplicatedStateMachine,
