@@ -293,7 +293,7 @@ fn list() -> Route {
     .param(
         "schedule_key",
         "string",
-        "Only the schedule with this key, in `schedule_group` or else in each group.",
+        "Only schedules with this key. Without `schedule_group`, every group is searched.",
     )
     .param(
         "grouped",
