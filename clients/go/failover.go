@@ -63,7 +63,7 @@ type httpResult struct {
 	*http.Response
 	content []byte
 	err     error
-	// Whether two copies of the write were sent. This result is for only one of them, so the other may still reach the
+	// Whether the write was sent twice, and one of the two copies got no response. That copy may still reach the
 	// server.
 	isCopied bool
 }

@@ -104,7 +104,7 @@ pub struct SetMember {
     pub since: Timestamp,
 }
 
-/// Summarises the failing schedules of one schedule group, with one count for each way in which they fail.
+/// Counts the schedules of one schedule group that may have a problem, with one count for each condition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupProblems {
     pub sets: BTreeMap<String, AffectedSet>,

@@ -95,9 +95,9 @@ pub fn has_admin(api: &Api) -> bool {
     let memory = api.replica.published();
     let mut tokens = memory.tokens.values();
     tokens.any(|row| {
-        // Count only permanent tokens, which an admin can always use. That excludes derived tokens, single sign-on
-        // tokens (which fail while the identity provider is down) and invited people (who are locked out once all their
-        // sessions have ended).
+        // Count only tokens that an admin can always use while they are valid. That excludes derived tokens, single
+        // sign-on tokens (which fail while the identity provider is down) and invited people (who are locked out once
+        // all their sessions have ended).
         let is_standing = row.spec.parent.is_none() && !row.id.is_identity() && !row.spec.is_person;
         row.is_valid_at(now) && is_standing && row.spec.roles.contains(&Role::Admin)
     })

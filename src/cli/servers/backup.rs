@@ -56,8 +56,8 @@ pub(crate) enum BackupCommand {
         /// Size of the block cache. A node with a memory limit sets it for its scheduled backups.
         #[arg(long, value_name = "BYTES", hide = true)]
         cache_bytes: Option<usize>,
-        /// File with the recovery key, or - for standard input. With the key, the command also checks that the backup
-        /// can be decrypted, and that the cluster's certificate authority signed the backup.
+        /// File with the recovery key, or - for standard input. The command then also checks that the key decrypts
+        /// the certificate authority and settings in the backup, and that this authority signed the backup.
         #[arg(long, value_name = "FILE")]
         recovery_key_file: Option<PathBuf>,
     },

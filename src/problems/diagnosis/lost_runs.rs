@@ -65,8 +65,8 @@ pub(crate) struct Lost {
     pub(crate) bytes: usize,
 }
 
-/// Whether the run failed only because the schedule's Kubernetes CronJob was not suspended. Kubernetes then ran the job
-/// itself, and Punctual failed its own run to avoid doing the work twice.
+/// Whether the run failed only because the schedule's Kubernetes CronJob was not suspended. Punctual then left the run
+/// to Kubernetes, and failed its own run to avoid doing the work twice.
 pub(super) fn is_done_elsewhere(miss: &Miss) -> bool {
     miss.cause == MissCause::Failed && miss.error.starts_with("CronJobNotSuspended")
 }

@@ -224,9 +224,10 @@ class Failover:
         raise error
 
     def _settle(self, watch: _Watch, response: Response) -> Response | None:
-        """Returns `response`, or None if the server rejected a write because its `X-Write-Epoch` is outdated.
+        """Returns `response`, or None if the caller must resend the write in the current epoch to learn its outcome.
 
-        After None, the caller must resend the write with the current epoch to learn its outcome.
+        It returns None if the server rejected the write's `X-Write-Epoch` as outdated, this client has since moved to
+        a later epoch, and the request still has time left.
         """
         if not (epoch := watch.unsettled):
             return response

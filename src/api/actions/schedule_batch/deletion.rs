@@ -23,7 +23,7 @@ pub(super) async fn delete_all(
     (first, names): (usize, Vec<String>),
     results: &mut [Option<ItemResult>],
 ) -> Result<(), Error> {
-    // A "not found" result comes from this node's local state alone, so first make sure that the state is up to date.
+    // The outcome `absent` comes from this node's local state alone, so first make sure that the state is up to date.
     api.consensus.read_barrier().await?;
     let mut errors = BatchErrors::default();
     let mut done = stream::iter(names.into_iter().enumerate().map(|(i, name)| async move {
