@@ -60,7 +60,7 @@ impl Success {
     }
 }
 
-/// The successes that the server has not recorded, oldest first.
+/// The successful attempts that this worker remembers until the server has recorded them, oldest first.
 #[derive(Default)]
 pub(super) struct Successes(Mutex<VecDeque<Arc<Success>>>);
 

@@ -29,8 +29,8 @@ pub(super) fn parent_count(granted: &[Granted]) -> usize {
 }
 
 /// Builds the response to a claim. `items` are the earlier leases whose results the worker reported with this claim.
-/// `is_completed` means that the server has already completed the newly claimed jobs, so their leases are shown as
-/// expired.
+/// `is_completed` is true for a claim with `Prefer: auto-complete`. The server has then marked the claimed jobs as
+/// succeeded, so their leases are shown as expired.
 pub(super) fn of_outcome(
     api: &Api,
     claimed: &ClaimOutcome,

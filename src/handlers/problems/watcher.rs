@@ -238,8 +238,8 @@ fn in_commands<T: Clone>(
     items.chunks(ITEMS_PER_COMMAND).map(command).collect()
 }
 
-/// Counts the unacknowledged problems. Each entry is `([tenant, cause], count)`, and a pair can
-/// occur more than once.
+/// Counts the unacknowledged problems. Each entry is `([tenant, cause], count)`. The caller must add up
+/// the entries that have the same tenant and cause.
 fn count_problems(api: &Api) -> Result<Vec<([String; 2], u64)>, Error> {
     let rights = CallerPermissions::everything();
     let mut finder = super::finder(api, &rights);

@@ -385,8 +385,8 @@ impl Finder<'_> {
         if let Some(SharedCause::Parent(parent)) = &found.shared {
             let root = self.diagnosis(reader).chain_root(row, parent)?;
             if matches!(root.subject, Subject::Group { .. }) {
-                // This schedule was skipped because an upstream schedule in a schedule group has a problem. Do not
-                // count it: a group's problem counts only the group's members.
+                // The skipped schedule's problem is merged into the problem of the upstream schedule's group. That
+                // problem counts only the group's members, so the skipped schedule adds 0.
                 problem.shown.count = 0;
             }
             // What is tolerated for the parent is tolerated for the runs that it costs the child.
