@@ -219,7 +219,11 @@ def follow(machines: dict[str, Machine], block: str) -> str:
         invitation = [invitation, *re.findall(r"punctual_invitation_\S+", printed)][-1]
         if "is now node" in printed:
             machine.scheme, machine.address = "https", address
-            machine.write("punctual.toml", machine.shell("cat /etc/punctual/punctual.toml") + "\n" + RAFT)
+            config = machine.shell("cat /etc/punctual/punctual.toml")
+            if "--restore" in words:
+                assert 'election_max = "2s"' in config, "the restore brings back the old node's settings"
+            elif "[raft]" not in config:
+                machine.write("punctual.toml", f"{config}\n{RAFT}")
             machine.run("systemctl start punctual")
             machine.wait_for("test ! -e /var/lib/punctual/joining && echo voter", "voter")
     return everything
