@@ -10,7 +10,8 @@ import (
 
 // AcknowledgeProblems: A request to acknowledge the problems that match all of its filters.
 type AcknowledgeProblems struct {
-	// Must be true if the request has no `queue`, `cause` or `older_than`.
+	// Confirms that the request is meant to acknowledge all problems, or all problems of `tenant`. Must be true if the
+	// request has no `queue`, `cause` or `older_than`.
 	All *bool `json:"all,omitempty"`
 
 	// Only problems with this cause, such as `failed` or `missed_host`.
@@ -31,7 +32,8 @@ type AcknowledgeProblems struct {
 
 // AcknowledgedProblems: The result of acknowledging several problems.
 type AcknowledgedProblems struct {
-	// The number of problems that this request acknowledged. A replayed response has 0.
+	// The number of problems that this request acknowledged. It is 0 if the request repeats a completed one with the
+	// same idempotency key.
 	Acknowledged int64 `json:"acknowledged"`
 
 	// The number of further matching problems, beyond the limit of one request. Send a new request for them.
@@ -222,8 +224,9 @@ type AuditRecord struct {
 	// When the change was made, by the cluster's clock.
 	At time.Time `json:"at"`
 
-	// Further information, depending on the action: the provider's error, the fields that a write replaced, or a
-	// schedule's new generation and changed fields. `null` if the token cannot read payloads.
+	// Further information about the action, such as an external provider's error, the fields that a write to an
+	// external job replaces, or a schedule's new generation and changed fields. `null` if there is none, or if the
+	// token cannot read payloads.
 	Detail *string `json:"detail"`
 
 	// For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`.
@@ -384,9 +387,9 @@ type Batch struct {
 	// The tenant that owns the batch.
 	Tenant string `json:"tenant"`
 
-	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-	// are any.
+	// Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+	// cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+	// write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -468,9 +471,9 @@ type Brake struct {
 	// Set by the server; ignored in requests.
 	Status *BrakeStatus `json:"status,omitempty"`
 
-	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-	// are any.
+	// Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+	// cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+	// write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 
 	// Number of recent attempts to evaluate.
@@ -1091,7 +1094,8 @@ const ConcernObjectPlans ConcernObject = "plans"
 
 // ContinueRestore: Request body of `POST /v1/cluster/restore:continue`.
 type ContinueRestore struct {
-	// `run` or `skip`: what happens to the work from the backup. Required.
+	// Whether to `run` or `skip` the unfinished work from the backup, and the scheduled runs that were missed before
+	// the restore. Required.
 	Action *string `json:"action,omitempty"`
 
 	// Queues whose jobs and schedules get the opposite of `action`. At most 1,000. Default: `[]`.
@@ -1101,7 +1105,7 @@ type ContinueRestore struct {
 	// as `TENANT/SCHEDULE`, or as `SCHEDULE` for the tenant `default`. At most 1,000. Default: `[]`.
 	ExceptSchedules []string `json:"except_schedules,omitempty"`
 
-	// Never skip a delayed job that was not yet due at the restore.
+	// If true, a delayed job that was not yet due at the time of the restore is never skipped.
 	KeepFutureJobs *bool `json:"keep_future_jobs,omitempty"`
 
 	// A reason for the audit log, at most 1 KiB.
@@ -1220,7 +1224,9 @@ type CreateOperation struct {
 	// With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues.
 	ScanCursor *string `json:"scan_cursor,omitempty"`
 
-	// Only the schedules of this schedule group, in addition to `filter`.
+	// Limits the operation to the schedules of this group. `filter` still applies. With `replay`, it selects each
+	// schedule's latest failed run, unless a later run succeeded, a user paused the schedule, or a one-time schedule
+	// was moved to another time. Not allowed with `cancel` or `discard`.
 	ScheduleGroup *string `json:"schedule_group,omitempty"`
 
 	// What `update_schedules` changes.
@@ -1392,9 +1398,9 @@ type DeadLetterResults struct {
 	// The operation that was started for a filter.
 	Operation *Operation `json:"operation"`
 
-	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-	// are any.
+	// Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+	// cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+	// write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -1689,9 +1695,9 @@ type Execution struct {
 	// details.
 	WaitingFor *string `json:"waiting_for"`
 
-	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-	// are any.
+	// Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+	// cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+	// write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -1718,11 +1724,12 @@ type ExplainedGate struct {
 	// A sentence that explains why this check blocks work. `null` if it does not.
 	Detail *string `json:"detail"`
 
-	// Its name: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`, `tenant_pause`,
-	// `queue_pause`, `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`,
-	// `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`,
-	// `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of
-	// schedules also `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
+	// The name of the condition: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`,
+	// `tenant_pause`, `queue_pause`, `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`,
+	// `queue_limit`, `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`,
+	// `key_throttle`, `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`,
+	// `queue_key_rate`, `memory` or `worker`. Schedules also have `schedule_pause`, `completed`, `parents`, `quota` and
+	// `latest_run`. A failed `latest_run` reports a problem, but does not block the next run. More names may be added.
 	Gate string `json:"gate"`
 
 	// The limit that is reached.
@@ -2224,13 +2231,14 @@ type JoinSettings struct {
 	// backup settings to pass on. If the table has no `directory`, the new node uses its default backup directory.
 	Backup *string `json:"backup,omitempty"`
 
-	// The `cluster_name`. Set only if `node` is set.
+	// The `cluster_name` setting for the new node's configuration. Set only if `node` is set.
 	ClusterName *string `json:"cluster_name"`
 
-	// The keys of `[http_calls]`, in TOML. Set only if `node` is set.
+	// The `[http_calls]` settings for the new node's configuration, in TOML. Set only if `node` is set.
 	HTTPCalls *string `json:"http_calls"`
 
-	// The files that the settings refer to. You must copy them to the new node yourself. Empty unless `node` is set.
+	// The paths of files that the new node's settings refer to. You must copy these files to the new node yourself.
+	// Empty unless `node` is set.
 	LeftOutFiles []string `json:"left_out_files,omitempty"`
 
 	// The configuration keys that have non-default values on the leader, but are not copied to the new node. Empty
@@ -2569,7 +2577,8 @@ const LostReasonFailed LostReason = "failed"
 const LostReasonSucceeded LostReason = "succeeded"
 const LostReasonUnknown LostReason = "unknown"
 
-// LostRun: A run or one-off job that belongs to a problem.
+// LostRun: A schedule's run or a one-off job that is part of a reported problem, usually because it failed or was
+// missed.
 type LostRun struct {
 	// An explanation of `reason`, for display to users.
 	Detail *string `json:"detail,omitempty"`
@@ -2600,8 +2609,8 @@ type Manifest struct {
 	// Free text by which policies can select the resource, such as `prod`.
 	Class *string `json:"class,omitempty"`
 
-	// For a schedule: keep it, but paused, or disabled at its provider. A paused schedule is listed as a problem,
-	// unless it has the label `punctual.disabled-reason`.
+	// Only for a schedule. If true, the schedule is kept but does not run: Punctual pauses it, or disables it at its
+	// external provider. A paused schedule is listed as a problem, unless it has the label `punctual.disabled-reason`.
 	Disabled *bool `json:"disabled,omitempty"`
 
 	// For an external job: what to do when someone changes it at the provider. The default is `approval` if the job was
@@ -2709,7 +2718,8 @@ type MissedRuns struct {
 	// Whether counting stopped early, so that the counts are lower bounds.
 	AtLeast bool `json:"at_least"`
 
-	// How many of them were due before the restore, and so may already have run. Only these can be skipped.
+	// How many of the missed runs were due before the restore, and so may already have run. Only these runs can be
+	// skipped.
 	BeforeRestore int64 `json:"before_restore"`
 
 	// The first missed time.
@@ -2730,7 +2740,8 @@ type MissedRuns struct {
 	// The schedule's tenant.
 	Tenant string `json:"tenant"`
 
-	// How many of them the schedule's policy for missed runs would start.
+	// How many of the missed runs would start under the schedule's `misfire` policy. It is 0 while the tenant or the
+	// cluster is paused.
 	WouldStart int64 `json:"would_start"`
 }
 
@@ -2809,7 +2820,8 @@ type NewInvitation struct {
 	// The invitation's name and purpose.
 	Invitation Invitation `json:"invitation"`
 
-	// For a person: the link that signs a browser in. It contains the secret, and `punctual join` accepts it too.
+	// For a person's invitation: a link that signs the person in to the console. The link contains the invitation's
+	// secret, and can also be passed to `punctual join`.
 	Link *string `json:"link,omitempty"`
 
 	// The argument of `punctual join`.
@@ -3084,7 +3096,8 @@ type OpenProblems struct {
 	// 6.
 	PausedSchedules *int64 `json:"paused_schedules,omitempty"`
 
-	// Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels.
+	// Warnings about the set-up, such as a joined host that has not connected. These warnings are never sent to
+	// notification channels.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -3180,7 +3193,8 @@ type Operation struct {
 	// The schedule group to which the operation is limited.
 	ScheduleGroup *string `json:"schedule_group,omitempty"`
 
-	// The settings that `update_schedules` changes, except the jitter and the schedule group.
+	// The new schedule settings that an `update_schedules` operation applies. A new jitter or schedule group is not
+	// shown in this field.
 	Set *ScheduleChanges `json:"set"`
 
 	// The operation's state.
@@ -3195,9 +3209,9 @@ type Operation struct {
 	// Why the operation is waiting. It retries automatically.
 	WaitsFor *OperationObstacle `json:"waits_for"`
 
-	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-	// are any.
+	// Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+	// cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+	// write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -3362,7 +3376,8 @@ type Overview struct {
 	// 6.
 	PausedSchedules *int64 `json:"paused_schedules,omitempty"`
 
-	// Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels.
+	// Warnings about the set-up, such as a joined host that has not connected. These warnings are never sent to
+	// notification channels.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -3505,9 +3520,9 @@ type Plan struct {
 	// The plan's status at its latest evaluation.
 	Status PlanStatus `json:"status"`
 
-	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-	// are any.
+	// Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+	// cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+	// write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -4137,8 +4152,9 @@ type RecentActivity struct {
 	// Whether other executions may be running too.
 	HasMoreRunning bool `json:"has_more_running"`
 
-	// Whether other schedules may have had outcomes too. Only the first 200 schedules without a group, by tenant and
-	// name, are examined.
+	// Whether `schedules` may omit some schedules that had an outcome. That list has at most 15 schedules, chosen from
+	// the first 200 that have no group. The server counts those 200 one tenant at a time, in order of schedule name.
+	// Schedules in a group are never listed, and do not make this field true.
 	HasMoreSchedules bool `json:"has_more_schedules"`
 
 	// The last 24 full hours and the current one, oldest first.
@@ -4211,7 +4227,8 @@ type RedeemInvitation struct {
 	// The argument of `punctual join`.
 	Invitation *string `json:"invitation,omitempty"`
 
-	// For a person: if true, `token` becomes a browser session, which expires after at most 30 days.
+	// Only for a person's invitation. If true, the secret in `token` becomes the token of a browser session, which
+	// expires after at most 30 days.
 	Session *bool `json:"session,omitempty"`
 
 	// A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
@@ -4388,9 +4405,9 @@ type ReportResults struct {
 	// The cluster's time when the response was created.
 	ServerTime *time.Time `json:"server_time"`
 
-	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-	// are any.
+	// Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+	// cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+	// write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -4414,8 +4431,8 @@ type RerunProblem struct {
 
 // RerunResult: The result of a request to repeat a problem's failed or missed runs and one-off jobs.
 type RerunResult struct {
-	// Whether counting stopped early, so that `count` is a lower bound. The bulk operations also repeat the work that
-	// was not counted.
+	// Whether the server stopped counting early, so that `count` is a lower bound. The runs and jobs that were not
+	// counted are still repeated.
 	AtLeast bool `json:"at_least"`
 
 	// The number of runs and jobs to repeat.
@@ -4434,7 +4451,7 @@ type RerunResult struct {
 	// The number of schedules to resume.
 	Resumed int64 `json:"resumed"`
 
-	// The first 1,000 of those runs and jobs.
+	// The runs and jobs to repeat. Only the first 1,000 are listed.
 	Runs []LostRun `json:"runs"`
 }
 
@@ -4667,17 +4684,18 @@ type RestoreStatus struct {
 	// The number of jobs from the backup that were cancelled because an admin chose to skip them.
 	SkippedJobs int64 `json:"skipped_jobs"`
 
-	// The time of the restored state. Writes between this time and `restored_at` are lost.
+	// The point in time to which the cluster was restored. Writes between this time and `restored_at` are lost.
 	StateAt *time.Time `json:"state_at"`
 
-	// The work that would start; `null` unless the cluster is held and waits for an admin.
+	// The work that would start if an admin ended the hold and chose `run`. `null` unless the cluster is on hold after
+	// a restore and waits for that decision.
 	Work *RestoredWork `json:"work"`
 }
 
 // RestoredWork: The work that a restored cluster would start. Each list has at most `limit` items, and a separate
 // field gives its total count.
 type RestoredWork struct {
-	// Whether counting stopped early, so that more schedules may have missed runs.
+	// Whether counting stopped early. If true, more schedules may have missed runs than `schedule_count` says.
 	AtLeast bool `json:"at_least"`
 
 	// The number of batches that have not ended.
@@ -4993,8 +5011,8 @@ type Schedule struct {
 	// Number of slots of the concurrency key that one lease uses. Default: 1.
 	KeySlots *int64 `json:"key_slots,omitempty"`
 
-	// Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
-	// the schedule by its group and key.
+	// The job kind, which selects the worker's handler. Default: the schedule's id, or `schedule_group` if the request
+	// names the schedule by its group and key.
 	Kind *string `json:"kind,omitempty"`
 
 	// Labels for filtering the schedule and its executions, at most 32.
@@ -5073,8 +5091,8 @@ type Schedule struct {
 	ScheduleID *string `json:"schedule_id,omitempty"`
 
 	// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
-	// from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for
-	// that id.
+	// from the group and the key, and the schedule keeps both until it is deleted. In a URL path, you can write
+	// `GROUP=KEY` in place of that id.
 	ScheduleKey *string `json:"schedule_key,omitempty"`
 
 	// Current status, set by the server and ignored in requests.
@@ -5105,8 +5123,8 @@ type ScheduleActivity struct {
 // ScheduleBatch: Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`.
 // Each needs a `schedule_id`, or a `schedule_group` and a `schedule_key`.
 type ScheduleBatch struct {
-	// Also cancels the open executions of the schedules in `delete`. `request` asks the workers of running ones to
-	// stop; `now` ends their leases.
+	// If set, the unfinished executions of the schedules in `delete` are cancelled too. The value decides how running
+	// executions stop: `request` asks their workers to stop, and `now` ends their leases at once.
 	CancelOpen *CancelMode `json:"cancel_open,omitempty"`
 
 	// New schedules start paused, and existing ones keep their state. Needs feature level 8.
@@ -5128,9 +5146,9 @@ type ScheduleBatchResult struct {
 	// One result for each schedule, in request order.
 	Items []ScheduleResult `json:"items"`
 
-	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-	// are any.
+	// Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+	// cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+	// write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -5148,7 +5166,7 @@ type ScheduleChanges struct {
 	// Replaces the whole retry policy; omitted fields take their defaults.
 	Retry *RetryPolicy `json:"retry,omitempty"`
 
-	// The new schedule group. A schedule with a `schedule_key` keeps its group.
+	// The group to move the schedules to. Schedules that have a `schedule_key` stay in their current group.
 	ScheduleGroup *string `json:"schedule_group,omitempty"`
 
 	// Replaces all time-outs.
@@ -5179,7 +5197,8 @@ type ScheduleDays struct {
 	Days []ScheduleDay `json:"days"`
 }
 
-// ScheduleGroup: A schedule group. It exists as long as a schedule names it.
+// ScheduleGroup: A named group of schedules. It exists as long as at least one schedule has that name as its
+// `schedule_group`.
 type ScheduleGroup struct {
 	// The queues of those schedules.
 	Queues []string `json:"queues"`
@@ -5226,8 +5245,8 @@ type SchedulePatch struct {
 	// Number of slots of the concurrency key that one lease uses. Default: 1.
 	KeySlots *int64 `json:"key_slots,omitempty"`
 
-	// Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
-	// the schedule by its group and key.
+	// The job kind, which selects the worker's handler. Default: the schedule's id, or `schedule_group` if the request
+	// names the schedule by its group and key.
 	Kind *string `json:"kind,omitempty"`
 
 	// Labels for filtering the schedule and its executions, at most 32.
@@ -5307,8 +5326,8 @@ type SchedulePatch struct {
 	ScheduleID *string `json:"schedule_id,omitempty"`
 
 	// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
-	// from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for
-	// that id.
+	// from the group and the key, and the schedule keeps both until it is deleted. In a URL path, you can write
+	// `GROUP=KEY` in place of that id.
 	ScheduleKey *string `json:"schedule_key,omitempty"`
 
 	// Current status, set by the server and ignored in requests.
@@ -5332,7 +5351,7 @@ type ScheduleResult struct {
 	// The item's HTTP status, and the error if it was rejected.
 	Result ItemStatus `json:"result"`
 
-	// Its revision after the write; `null` if it was rejected, skipped or deleted.
+	// The schedule's revision after the write; `null` if the item was rejected or skipped, or is a deletion.
 	Revision *string `json:"revision"`
 
 	// Name of the schedule.
@@ -5574,9 +5593,9 @@ type SubmitBatchResult struct {
 	// `next_ids`.
 	Items []SubmitResult `json:"items"`
 
-	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-	// are any.
+	// Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+	// cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+	// write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -6005,7 +6024,7 @@ type Tzdata struct {
 
 // UnfinishedChange: A bulk operation or a plan that has not ended.
 type UnfinishedChange struct {
-	// The operation's action and filter, or the plan's status.
+	// For a bulk operation, its action and filter. For a plan, its status.
 	Description string `json:"description"`
 
 	// The number of items that are done.
@@ -6023,7 +6042,7 @@ type UnfinishedChange struct {
 
 // UnfinishedJobs: A tenant's unfinished jobs in one queue.
 type UnfinishedJobs struct {
-	// Jobs that wait for their time, or for other jobs.
+	// The number of jobs that are not due yet, or that wait for other jobs.
 	Delayed int64 `json:"delayed"`
 
 	// The queue.
@@ -6287,7 +6306,8 @@ type ConfirmBackupsOffOptions struct {
 }
 
 // ConfirmBackupsOff sends POST /v1/cluster/backup:confirm-off. Confirms that scheduled backups were switched off on
-// purpose. The next scheduled backup makes them expected again.
+// purpose, so that their absence is not reported as a problem. If a scheduled backup runs later, the cluster
+// expects backups again.
 func (c Calls) ConfirmBackupsOff(ctx context.Context, options *ConfirmBackupsOffOptions) (*BackupStatus, error) {
 	return fetch[BackupStatus](ctx, c, "POST", "/v1/cluster/backup:confirm-off", nil, options)
 }
@@ -6298,7 +6318,8 @@ type ConfirmUploadsOffOptions struct {
 }
 
 // ConfirmUploadsOff sends POST /v1/cluster/backup:confirm-uploads-off. Confirms that uploads of backups were
-// switched off on purpose. The next upload makes them expected again.
+// switched off on purpose, so that their absence is not reported as a problem. If a backup is uploaded later, the
+// cluster expects uploads again.
 func (c Calls) ConfirmUploadsOff(ctx context.Context, options *ConfirmUploadsOffOptions) (*BackupStatus, error) {
 	return fetch[BackupStatus](ctx, c, "POST", "/v1/cluster/backup:confirm-uploads-off", nil, options)
 }
@@ -6389,8 +6410,8 @@ type ContinueRestoreOptions struct {
 }
 
 // ContinueRestore sends POST /v1/cluster/restore:continue. Ends the hold after a restore, and runs or skips the
-// work from the backup. The hold lasts until all work is handled; `GET /v1/cluster/restore` shows when. Nothing
-// changes if the cluster is not held.
+// work from the backup. The hold ends once that choice has been applied to all work; poll `GET /v1/cluster/restore`
+// until `held` is false. Nothing changes if the cluster is not held.
 func (c Calls) ContinueRestore(ctx context.Context, body ContinueRestore, options *ContinueRestoreOptions) (*RestoreStatus, error) {
 	return fetch[RestoreStatus](ctx, c, "POST", "/v1/cluster/restore:continue", body, options)
 }
@@ -7133,8 +7154,8 @@ type RerunProblemOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// RerunProblem sends POST /v1/problems/{problem}:rerun. Repeats a problem's lost work: the latest lost run of each
-// schedule and host, and each lost one-off job. Repeating the request is safe.
+// RerunProblem sends POST /v1/problems/{problem}:rerun. Reruns a problem's failed or missed work: the latest such
+// run of each schedule and host, and each such one-off job. Repeating the request is safe.
 func (c Calls) RerunProblem(ctx context.Context, problemID string, body *RerunProblem, options *RerunProblemOptions) (*RerunResult, error) {
 	return fetch[RerunResult](ctx, c, "POST", at("/v1/problems/%s:rerun", problemID), body, options)
 }
@@ -8622,8 +8643,8 @@ type CreateScheduleOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// CreateSchedule sends POST /v1/tenants/{tenant}/schedules. Creates a schedule. An omitted name is derived from its
-// group and key, or else generated.
+// CreateSchedule sends POST /v1/tenants/{tenant}/schedules. Creates a schedule. If `schedule_id` is omitted, it is
+// derived from `schedule_group` and `schedule_key`, or generated if there is no key.
 func (c Calls) CreateSchedule(ctx context.Context, tenantID string, body Schedule, options *CreateScheduleOptions) (*Schedule, error) {
 	return fetch[Schedule](ctx, c, "POST", at("/v1/tenants/%s/schedules", tenantID), body, options)
 }
@@ -9052,7 +9073,8 @@ type RotateTokenOptions struct {
 }
 
 // RotateToken sends POST /v1/tokens/{token}:rotate. Replaces a token's secret, and optionally its expiry. The old
-// secret, and the tokens derived with it, expire after `keep_old`.
+// secret, and the tokens already derived from this token, stay valid for at most the duration `keep_old`. For a
+// person's token, they expire at once.
 func (c Calls) RotateToken(ctx context.Context, tokenID string, body *RotateToken, options *RotateTokenOptions) (*NewToken, error) {
 	return fetch[NewToken](ctx, c, "POST", at("/v1/tokens/%s:rotate", tokenID), body, options)
 }

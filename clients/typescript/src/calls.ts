@@ -15,7 +15,10 @@ export interface CallParts {
 
 /** A request to acknowledge the problems that match all of its filters. */
 export interface AcknowledgeProblems {
-  /** Must be true if the request has no `queue`, `cause` or `older_than`. */
+  /**
+   * Confirms that the request is meant to acknowledge all problems, or all problems of `tenant`. Must be true if the
+   * request has no `queue`, `cause` or `older_than`.
+   */
   all?: boolean | null;
   /** Only problems with this cause, such as `failed` or `missed_host`. */
   cause?: string | null;
@@ -31,7 +34,10 @@ export interface AcknowledgeProblems {
 
 /** The result of acknowledging several problems. */
 export interface AcknowledgedProblems {
-  /** The number of problems that this request acknowledged. A replayed response has 0. */
+  /**
+   * The number of problems that this request acknowledged. It is 0 if the request repeats a completed one with the same
+   * idempotency key.
+   */
   acknowledged: number;
   /** The number of further matching problems, beyond the limit of one request. Send a new request for them. */
   more: number;
@@ -195,8 +201,9 @@ export interface AuditRecord {
   /** When the change was made, by the cluster's clock. */
   at: Instant;
   /**
-   * Further information, depending on the action: the provider's error, the fields that a write replaced, or a
-   * schedule's new generation and changed fields. `null` if the token cannot read payloads.
+   * Further information about the action, such as an external provider's error, the fields that a write to an external
+   * job replaces, or a schedule's new generation and changed fields. `null` if there is none, or if the token cannot
+   * read payloads.
    */
   detail: string | null;
   /** For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`. */
@@ -322,9 +329,9 @@ export interface Batch {
   /** The tenant that owns the batch. */
   tenant: string;
   /**
-   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
-   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
-   * any.
+   * Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that cannot
+   * be delivered as written, or something left out for lack of memory. Present only in the response to a write, and
+   * only if there are any.
    */
   warnings?: Warning[];
 }
@@ -391,9 +398,9 @@ export interface Brake {
   /** Set by the server; ignored in requests. */
   status?: BrakeStatus | null;
   /**
-   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
-   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
-   * any.
+   * Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that cannot
+   * be delivered as written, or something left out for lack of memory. Present only in the response to a write, and
+   * only if there are any.
    */
   warnings?: Warning[];
   /** Number of recent attempts to evaluate. */
@@ -880,7 +887,10 @@ export type ConcernObject =
 
 /** Request body of `POST /v1/cluster/restore:continue`. */
 export interface ContinueRestore {
-  /** `run` or `skip`: what happens to the work from the backup. Required. */
+  /**
+   * Whether to `run` or `skip` the unfinished work from the backup, and the scheduled runs that were missed before the
+   * restore. Required.
+   */
   action?: string;
   /** Queues whose jobs and schedules get the opposite of `action`. At most 1,000. Default: `[]`. */
   except_queues?: string[];
@@ -889,7 +899,7 @@ export interface ContinueRestore {
    * as `TENANT/SCHEDULE`, or as `SCHEDULE` for the tenant `default`. At most 1,000. Default: `[]`.
    */
   except_schedules?: string[];
-  /** Never skip a delayed job that was not yet due at the restore. */
+  /** If true, a delayed job that was not yet due at the time of the restore is never skipped. */
   keep_future_jobs?: boolean | null;
   /** A reason for the audit log, at most 1 KiB. */
   reason?: string | null;
@@ -981,7 +991,11 @@ export interface CreateOperation {
   reason?: string | null;
   /** With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues. */
   scan_cursor?: string | null;
-  /** Only the schedules of this schedule group, in addition to `filter`. */
+  /**
+   * Limits the operation to the schedules of this group. `filter` still applies. With `replay`, it selects each
+   * schedule's latest failed run, unless a later run succeeded, a user paused the schedule, or a one-time schedule was
+   * moved to another time. Not allowed with `cancel` or `discard`.
+   */
   schedule_group?: string | null;
   /** What `update_schedules` changes. */
   set?: ScheduleChanges | null;
@@ -1124,9 +1138,9 @@ export interface DeadLetterResults {
   /** The operation that was started for a filter. */
   operation: Operation | null;
   /**
-   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
-   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
-   * any.
+   * Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that cannot
+   * be delivered as written, or something left out for lack of memory. Present only in the response to a write, and
+   * only if there are any.
    */
   warnings?: Warning[];
 }
@@ -1332,9 +1346,9 @@ export interface Execution {
    */
   waiting_for: string | null;
   /**
-   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
-   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
-   * any.
+   * Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that cannot
+   * be delivered as written, or something left out for lack of memory. Present only in the response to a write, and
+   * only if there are any.
    */
   warnings?: Warning[];
 }
@@ -1359,11 +1373,12 @@ export interface ExplainedGate {
   /** A sentence that explains why this check blocks work. `null` if it does not. */
   detail: string | null;
   /**
-   * Its name: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`, `tenant_pause`,
-   * `queue_pause`, `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`,
-   * `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`,
-   * `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of
-   * schedules also `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
+   * The name of the condition: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`,
+   * `tenant_pause`, `queue_pause`, `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`,
+   * `queue_limit`, `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`,
+   * `key_throttle`, `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`,
+   * `queue_key_rate`, `memory` or `worker`. Schedules also have `schedule_pause`, `completed`, `parents`, `quota` and
+   * `latest_run`. A failed `latest_run` reports a problem, but does not block the next run. More names may be added.
    */
   gate: string;
   /** The limit that is reached. */
@@ -1788,11 +1803,14 @@ export interface JoinSettings {
    * backup settings to pass on. If the table has no `directory`, the new node uses its default backup directory.
    */
   backup?: string | null;
-  /** The `cluster_name`. Set only if `node` is set. */
+  /** The `cluster_name` setting for the new node's configuration. Set only if `node` is set. */
   cluster_name: string | null;
-  /** The keys of `[http_calls]`, in TOML. Set only if `node` is set. */
+  /** The `[http_calls]` settings for the new node's configuration, in TOML. Set only if `node` is set. */
   http_calls: string | null;
-  /** The files that the settings refer to. You must copy them to the new node yourself. Empty unless `node` is set. */
+  /**
+   * The paths of files that the new node's settings refer to. You must copy these files to the new node yourself. Empty
+   * unless `node` is set.
+   */
   left_out_files?: string[];
   /**
    * The configuration keys that have non-default values on the leader, but are not copied to the new node. Empty unless
@@ -2077,7 +2095,7 @@ export type LostReason =
   | "succeeded"
   | "unknown";
 
-/** A run or one-off job that belongs to a problem. */
+/** A schedule's run or a one-off job that is part of a reported problem, usually because it failed or was missed. */
 export interface LostRun {
   /** An explanation of `reason`, for display to users. */
   detail?: string | null;
@@ -2106,8 +2124,8 @@ export interface Manifest {
   /** Free text by which policies can select the resource, such as `prod`. */
   class?: string | null;
   /**
-   * For a schedule: keep it, but paused, or disabled at its provider. A paused schedule is listed as a problem, unless
-   * it has the label `punctual.disabled-reason`.
+   * Only for a schedule. If true, the schedule is kept but does not run: Punctual pauses it, or disables it at its
+   * external provider. A paused schedule is listed as a problem, unless it has the label `punctual.disabled-reason`.
    */
   disabled?: boolean | null;
   /**
@@ -2194,7 +2212,10 @@ export interface MisfirePolicy {
 export interface MissedRuns {
   /** Whether counting stopped early, so that the counts are lower bounds. */
   at_least: boolean;
-  /** How many of them were due before the restore, and so may already have run. Only these can be skipped. */
+  /**
+   * How many of the missed runs were due before the restore, and so may already have run. Only these runs can be
+   * skipped.
+   */
   before_restore: number;
   /** The first missed time. */
   first_at: Instant | null;
@@ -2208,7 +2229,10 @@ export interface MissedRuns {
   schedule: string;
   /** The schedule's tenant. */
   tenant: string;
-  /** How many of them the schedule's policy for missed runs would start. */
+  /**
+   * How many of the missed runs would start under the schedule's `misfire` policy. It is 0 while the tenant or the
+   * cluster is paused.
+   */
   would_start: number;
 }
 
@@ -2272,7 +2296,10 @@ export interface MuteStatus {
 export interface NewInvitation {
   /** The invitation's name and purpose. */
   invitation: Invitation;
-  /** For a person: the link that signs a browser in. It contains the secret, and `punctual join` accepts it too. */
+  /**
+   * For a person's invitation: a link that signs the person in to the console. The link contains the invitation's
+   * secret, and can also be passed to `punctual join`.
+   */
   link?: string | null;
   /** The argument of `punctual join`. */
   secret: string;
@@ -2487,7 +2514,10 @@ export interface OpenProblems {
   more_deadlines?: number | null;
   /** The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6. */
   paused_schedules?: number | null;
-  /** Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels. */
+  /**
+   * Warnings about the set-up, such as a joined host that has not connected. These warnings are never sent to
+   * notification channels.
+   */
   warnings?: Warning[];
 }
 
@@ -2560,7 +2590,10 @@ export interface Operation {
   scan_cursor?: string | null;
   /** The schedule group to which the operation is limited. */
   schedule_group?: string | null;
-  /** The settings that `update_schedules` changes, except the jitter and the schedule group. */
+  /**
+   * The new schedule settings that an `update_schedules` operation applies. A new jitter or schedule group is not shown
+   * in this field.
+   */
   set: ScheduleChanges | null;
   /** The operation's state. */
   state: OperationState;
@@ -2571,9 +2604,9 @@ export interface Operation {
   /** Why the operation is waiting. It retries automatically. */
   waits_for: OperationObstacle | null;
   /**
-   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
-   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
-   * any.
+   * Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that cannot
+   * be delivered as written, or something left out for lack of memory. Present only in the response to a write, and
+   * only if there are any.
    */
   warnings?: Warning[];
 }
@@ -2708,7 +2741,10 @@ export interface Overview {
   more_deadlines?: number | null;
   /** The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6. */
   paused_schedules?: number | null;
-  /** Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels. */
+  /**
+   * Warnings about the set-up, such as a joined host that has not connected. These warnings are never sent to
+   * notification channels.
+   */
   warnings?: Warning[];
 }
 
@@ -2823,9 +2859,9 @@ export interface Plan {
   /** The plan's status at its latest evaluation. */
   status: PlanStatus;
   /**
-   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
-   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
-   * any.
+   * Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that cannot
+   * be delivered as written, or something left out for lack of memory. Present only in the response to a write, and
+   * only if there are any.
    */
   warnings?: Warning[];
 }
@@ -3320,8 +3356,9 @@ export interface RecentActivity {
   /** Whether other executions may be running too. */
   has_more_running: boolean;
   /**
-   * Whether other schedules may have had outcomes too. Only the first 200 schedules without a group, by tenant and
-   * name, are examined.
+   * Whether `schedules` may omit some schedules that had an outcome. That list has at most 15 schedules, chosen from
+   * the first 200 that have no group. The server counts those 200 one tenant at a time, in order of schedule name.
+   * Schedules in a group are never listed, and do not make this field true.
    */
   has_more_schedules: boolean;
   /** The last 24 full hours and the current one, oldest first. */
@@ -3376,7 +3413,10 @@ export interface RedeemInvitation {
   check_only?: boolean | null;
   /** The argument of `punctual join`. */
   invitation?: string;
-  /** For a person: if true, `token` becomes a browser session, which expires after at most 30 days. */
+  /**
+   * Only for a person's invitation. If true, the secret in `token` becomes the token of a browser session, which
+   * expires after at most 30 days.
+   */
   session?: boolean | null;
   /**
    * A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
@@ -3520,9 +3560,9 @@ export interface ReportResults {
   /** The cluster's time when the response was created. */
   server_time: Instant | null;
   /**
-   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
-   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
-   * any.
+   * Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that cannot
+   * be delivered as written, or something left out for lack of memory. Present only in the response to a write, and
+   * only if there are any.
    */
   warnings?: Warning[];
 }
@@ -3543,8 +3583,8 @@ export interface RerunProblem {
 /** The result of a request to repeat a problem's failed or missed runs and one-off jobs. */
 export interface RerunResult {
   /**
-   * Whether counting stopped early, so that `count` is a lower bound. The bulk operations also repeat the work that was
-   * not counted.
+   * Whether the server stopped counting early, so that `count` is a lower bound. The runs and jobs that were not
+   * counted are still repeated.
    */
   at_least: boolean;
   /** The number of runs and jobs to repeat. */
@@ -3560,7 +3600,7 @@ export interface RerunResult {
   operations: string[];
   /** The number of schedules to resume. */
   resumed: number;
-  /** The first 1,000 of those runs and jobs. */
+  /** The runs and jobs to repeat. Only the first 1,000 are listed. */
   runs: LostRun[];
 }
 
@@ -3729,9 +3769,12 @@ export interface RestoreStatus {
   restored_at: Instant | null;
   /** The number of jobs from the backup that were cancelled because an admin chose to skip them. */
   skipped_jobs: number;
-  /** The time of the restored state. Writes between this time and `restored_at` are lost. */
+  /** The point in time to which the cluster was restored. Writes between this time and `restored_at` are lost. */
   state_at: Instant | null;
-  /** The work that would start; `null` unless the cluster is held and waits for an admin. */
+  /**
+   * The work that would start if an admin ended the hold and chose `run`. `null` unless the cluster is on hold after a
+   * restore and waits for that decision.
+   */
   work: RestoredWork | null;
 }
 
@@ -3740,7 +3783,7 @@ export interface RestoreStatus {
  * total count.
  */
 export interface RestoredWork {
-  /** Whether counting stopped early, so that more schedules may have missed runs. */
+  /** Whether counting stopped early. If true, more schedules may have missed runs than `schedule_count` says. */
   at_least: boolean;
   /** The number of batches that have not ended. */
   batch_count: number;
@@ -3993,8 +4036,8 @@ export interface Schedule {
   /** Number of slots of the concurrency key that one lease uses. Default: 1. */
   key_slots?: number | null;
   /**
-   * Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
-   * the schedule by its group and key.
+   * The job kind, which selects the worker's handler. Default: the schedule's id, or `schedule_group` if the request
+   * names the schedule by its group and key.
    */
   kind?: string | null;
   /** Labels for filtering the schedule and its executions, at most 32. */
@@ -4061,8 +4104,8 @@ export interface Schedule {
   schedule_id?: string | null;
   /**
    * The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
-   * from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for that
-   * id.
+   * from the group and the key, and the schedule keeps both until it is deleted. In a URL path, you can write
+   * `GROUP=KEY` in place of that id.
    */
   schedule_key?: string | null;
   /** Current status, set by the server and ignored in requests. */
@@ -4091,8 +4134,8 @@ export interface ScheduleActivity {
  */
 export interface ScheduleBatch {
   /**
-   * Also cancels the open executions of the schedules in `delete`. `request` asks the workers of running ones to stop;
-   * `now` ends their leases.
+   * If set, the unfinished executions of the schedules in `delete` are cancelled too. The value decides how running
+   * executions stop: `request` asks their workers to stop, and `now` ends their leases at once.
    */
   cancel_open?: CancelMode | null;
   /** New schedules start paused, and existing ones keep their state. Needs feature level 8. */
@@ -4113,9 +4156,9 @@ export interface ScheduleBatchResult {
   /** One result for each schedule, in request order. */
   items: ScheduleResult[];
   /**
-   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
-   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
-   * any.
+   * Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that cannot
+   * be delivered as written, or something left out for lack of memory. Present only in the response to a write, and
+   * only if there are any.
    */
   warnings?: Warning[];
 }
@@ -4130,7 +4173,7 @@ export interface ScheduleChanges {
   queue?: string | null;
   /** Replaces the whole retry policy; omitted fields take their defaults. */
   retry?: RetryPolicy | null;
-  /** The new schedule group. A schedule with a `schedule_key` keeps its group. */
+  /** The group to move the schedules to. Schedules that have a `schedule_key` stay in their current group. */
   schedule_group?: string | null;
   /** Replaces all time-outs. */
   timeouts?: Timeouts | null;
@@ -4156,7 +4199,7 @@ export interface ScheduleDays {
   days: ScheduleDay[];
 }
 
-/** A schedule group. It exists as long as a schedule names it. */
+/** A named group of schedules. It exists as long as at least one schedule has that name as its `schedule_group`. */
 export interface ScheduleGroup {
   /** The queues of those schedules. */
   queues: string[];
@@ -4198,8 +4241,8 @@ export interface SchedulePatch {
   /** Number of slots of the concurrency key that one lease uses. Default: 1. */
   key_slots?: number | null;
   /**
-   * Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
-   * the schedule by its group and key.
+   * The job kind, which selects the worker's handler. Default: the schedule's id, or `schedule_group` if the request
+   * names the schedule by its group and key.
    */
   kind?: string | null;
   /** Labels for filtering the schedule and its executions, at most 32. */
@@ -4266,8 +4309,8 @@ export interface SchedulePatch {
   schedule_id?: string | null;
   /**
    * The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
-   * from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for that
-   * id.
+   * from the group and the key, and the schedule keeps both until it is deleted. In a URL path, you can write
+   * `GROUP=KEY` in place of that id.
    */
   schedule_key?: string | null;
   /** Current status, set by the server and ignored in requests. */
@@ -4286,7 +4329,7 @@ export interface ScheduleResult {
   outcome: string | null;
   /** The item's HTTP status, and the error if it was rejected. */
   result: ItemStatus;
-  /** Its revision after the write; `null` if it was rejected, skipped or deleted. */
+  /** The schedule's revision after the write; `null` if the item was rejected or skipped, or is a deletion. */
   revision: string | null;
   /** Name of the schedule. */
   schedule_id: string | null;
@@ -4471,9 +4514,9 @@ export interface SubmitBatchResult {
    */
   items: SubmitResult[];
   /**
-   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
-   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
-   * any.
+   * Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that cannot
+   * be delivered as written, or something left out for lack of memory. Present only in the response to a write, and
+   * only if there are any.
    */
   warnings?: Warning[];
 }
@@ -4830,7 +4873,7 @@ export interface Tzdata {
 
 /** A bulk operation or a plan that has not ended. */
 export interface UnfinishedChange {
-  /** The operation's action and filter, or the plan's status. */
+  /** For a bulk operation, its action and filter. For a plan, its status. */
   description: string;
   /** The number of items that are done. */
   done: number;
@@ -4844,7 +4887,7 @@ export interface UnfinishedChange {
 
 /** A tenant's unfinished jobs in one queue. */
 export interface UnfinishedJobs {
-  /** Jobs that wait for their time, or for other jobs. */
+  /** The number of jobs that are not due yet, or that wait for other jobs. */
   delayed: number;
   /** The queue. */
   queue: string;
@@ -5047,12 +5090,18 @@ export abstract class Calls {
     return this.call("GET", "/v1/cluster/backup/status", { query: options });
   }
 
-  /** Confirms that scheduled backups were switched off on purpose. The next scheduled backup makes them expected again. */
+  /**
+   * Confirms that scheduled backups were switched off on purpose, so that their absence is not reported as a problem.
+   * If a scheduled backup runs later, the cluster expects backups again.
+   */
   confirmBackupsOff(options: { dry_run?: boolean | null } = {}): Promise<BackupStatus> {
     return this.call("POST", "/v1/cluster/backup:confirm-off", { query: options });
   }
 
-  /** Confirms that uploads of backups were switched off on purpose. The next upload makes them expected again. */
+  /**
+   * Confirms that uploads of backups were switched off on purpose, so that their absence is not reported as a problem.
+   * If a backup is uploaded later, the cluster expects uploads again.
+   */
   confirmUploadsOff(options: { dry_run?: boolean | null } = {}): Promise<BackupStatus> {
     return this.call("POST", "/v1/cluster/backup:confirm-uploads-off", { query: options });
   }
@@ -5113,8 +5162,9 @@ export abstract class Calls {
   }
 
   /**
-   * Ends the hold after a restore, and runs or skips the work from the backup. The hold lasts until all work is
-   * handled; `GET /v1/cluster/restore` shows when. Nothing changes if the cluster is not held.
+   * Ends the hold after a restore, and runs or skips the work from the backup. The hold ends once that choice has been
+   * applied to all work; poll `GET /v1/cluster/restore` until `held` is false. Nothing changes if the cluster is not
+   * held.
    */
   continueRestore(
     body: ContinueRestore,
@@ -5728,8 +5778,8 @@ export abstract class Calls {
   }
 
   /**
-   * Repeats a problem's lost work: the latest lost run of each schedule and host, and each lost one-off job. Repeating
-   * the request is safe.
+   * Reruns a problem's failed or missed work: the latest such run of each schedule and host, and each such one-off job.
+   * Repeating the request is safe.
    */
   rerunProblem(
     problem: string,
@@ -7140,7 +7190,10 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/schedules`, { query: options });
   }
 
-  /** Creates a schedule. An omitted name is derived from its group and key, or else generated. */
+  /**
+   * Creates a schedule. If `schedule_id` is omitted, it is derived from `schedule_group` and `schedule_key`, or
+   * generated if there is no key.
+   */
   createSchedule(
     tenant: string,
     body: Schedule,
@@ -7578,8 +7631,8 @@ export abstract class Calls {
   }
 
   /**
-   * Replaces a token's secret, and optionally its expiry. The old secret, and the tokens derived with it, expire after
-   * `keep_old`.
+   * Replaces a token's secret, and optionally its expiry. The old secret, and the tokens already derived from this
+   * token, stay valid for at most the duration `keep_old`. For a person's token, they expire at once.
    */
   rotateToken(
     token: string,

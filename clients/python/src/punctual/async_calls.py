@@ -272,13 +272,15 @@ class AsyncCalls:
         )
 
     async def confirm_backups_off(self, *, dry_run: bool | None = None) -> BackupStatus:
-        """Confirms that scheduled backups were switched off on purpose. The next scheduled backup makes them expected
-        again.
+        """Confirms that scheduled backups were switched off on purpose, so that their absence is not reported as a
+        problem. If a scheduled backup runs later, the cluster expects backups again.
         """
         return await self.call("POST", "/v1/cluster/backup:confirm-off", query={"dry_run": dry_run})
 
     async def confirm_uploads_off(self, *, dry_run: bool | None = None) -> BackupStatus:
-        """Confirms that uploads of backups were switched off on purpose. The next upload makes them expected again."""
+        """Confirms that uploads of backups were switched off on purpose, so that their absence is not reported as a
+        problem. If a backup is uploaded later, the cluster expects uploads again.
+        """
         return await self.call("POST", "/v1/cluster/backup:confirm-uploads-off", query={"dry_run": dry_run})
 
     async def request_backup(self, *, dry_run: bool | None = None) -> BackupStatus:
@@ -347,8 +349,9 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> RestoreStatus:
-        """Ends the hold after a restore, and runs or skips the work from the backup. The hold lasts until all work is
-        handled; `GET /v1/cluster/restore` shows when. Nothing changes if the cluster is not held.
+        """Ends the hold after a restore, and runs or skips the work from the backup. The hold ends once that choice has
+        been applied to all work; poll `GET /v1/cluster/restore` until `held` is false. Nothing changes if the
+        cluster is not held.
         """
         return await self.call(
             "POST",
@@ -1070,8 +1073,8 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> RerunResult:
-        """Repeats a problem's lost work: the latest lost run of each schedule and host, and each lost one-off job.
-        Repeating the request is safe.
+        """Reruns a problem's failed or missed work: the latest such run of each schedule and host, and each such
+        one-off job. Repeating the request is safe.
         """
         return await self.call(
             "POST",
@@ -2688,7 +2691,9 @@ class AsyncCalls:
         create_paused: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Schedule:
-        """Creates a schedule. An omitted name is derived from its group and key, or else generated."""
+        """Creates a schedule. If `schedule_id` is omitted, it is derived from `schedule_group` and `schedule_key`, or
+        generated if there is no key.
+        """
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules",
@@ -3178,8 +3183,8 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> NewToken:
-        """Replaces a token's secret, and optionally its expiry. The old secret, and the tokens derived with it, expire
-        after `keep_old`.
+        """Replaces a token's secret, and optionally its expiry. The old secret, and the tokens already derived from
+        this token, stay valid for at most the duration `keep_old`. For a person's token, they expire at once.
         """
         return await self.call(
             "POST",

@@ -15,7 +15,9 @@ class AcknowledgeProblems(TypedDict):
     """A request to acknowledge the problems that match all of its filters."""
 
     all: NotRequired[bool | None]
-    """Must be true if the request has no `queue`, `cause` or `older_than`."""
+    """Confirms that the request is meant to acknowledge all problems, or all problems of `tenant`. Must be true if the
+    request has no `queue`, `cause` or `older_than`.
+    """
     cause: NotRequired[str | None]
     """Only problems with this cause, such as `failed` or `missed_host`."""
     older_than: NotRequired[Span | None]
@@ -32,7 +34,9 @@ class AcknowledgedProblems(TypedDict):
     """The result of acknowledging several problems."""
 
     acknowledged: int
-    """The number of problems that this request acknowledged. A replayed response has 0."""
+    """The number of problems that this request acknowledged. It is 0 if the request repeats a completed one with the
+    same idempotency key.
+    """
     more: int
     """The number of further matching problems, beyond the limit of one request. Send a new request for them."""
     skipped: int
@@ -195,8 +199,9 @@ class AuditRecord(TypedDict):
     at: Instant
     """When the change was made, by the cluster's clock."""
     detail: str | None
-    """Further information, depending on the action: the provider's error, the fields that a write replaced, or a
-    schedule's new generation and changed fields. `null` if the token cannot read payloads.
+    """Further information about the action, such as an external provider's error, the fields that a write to an
+    external job replaces, or a schedule's new generation and changed fields. `null` if there is none, or if the
+    token cannot read payloads.
     """
     filter: str | None
     """For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`."""
@@ -309,9 +314,9 @@ class Batch(TypedDict):
     tenant: str
     """The tenant that owns the batch."""
     warnings: NotRequired[list[Warning]]
-    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-    are any.
+    """Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+    cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+    write, and only if there are any.
     """
 
 
@@ -374,9 +379,9 @@ class Brake(TypedDict):
     status: NotRequired[BrakeStatus | None]
     """Set by the server; ignored in requests."""
     warnings: NotRequired[list[Warning]]
-    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-    are any.
+    """Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+    cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+    write, and only if there are any.
     """
     window: NotRequired[int | None]
     """Number of recent attempts to evaluate."""
@@ -846,7 +851,9 @@ class ContinueRestore(TypedDict):
     """Request body of `POST /v1/cluster/restore:continue`."""
 
     action: NotRequired[str]
-    """`run` or `skip`: what happens to the work from the backup. Required."""
+    """Whether to `run` or `skip` the unfinished work from the backup, and the scheduled runs that were missed before
+    the restore. Required.
+    """
     except_queues: NotRequired[list[str]]
     """Queues whose jobs and schedules get the opposite of `action`. At most 1,000. Default: `[]`."""
     except_schedules: NotRequired[list[str]]
@@ -854,7 +861,7 @@ class ContinueRestore(TypedDict):
     as `TENANT/SCHEDULE`, or as `SCHEDULE` for the tenant `default`. At most 1,000. Default: `[]`.
     """
     keep_future_jobs: NotRequired[bool | None]
-    """Never skip a delayed job that was not yet due at the restore."""
+    """If true, a delayed job that was not yet due at the time of the restore is never skipped."""
     reason: NotRequired[str | None]
     """A reason for the audit log, at most 1 KiB."""
 
@@ -948,7 +955,10 @@ class CreateOperation(TypedDict):
     scan_cursor: NotRequired[str | None]
     """With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues."""
     schedule_group: NotRequired[str | None]
-    """Only the schedules of this schedule group, in addition to `filter`."""
+    """Limits the operation to the schedules of this group. `filter` still applies. With `replay`, it selects each
+    schedule's latest failed run, unless a later run succeeded, a user paused the schedule, or a one-time schedule
+    was moved to another time. Not allowed with `cancel` or `discard`.
+    """
     set: NotRequired[ScheduleChanges | None]
     """What `update_schedules` changes."""
     tenant: NotRequired[str | None]
@@ -1095,9 +1105,9 @@ class DeadLetterResults(TypedDict):
     operation: Operation | None
     """The operation that was started for a filter."""
     warnings: NotRequired[list[Warning]]
-    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-    are any.
+    """Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+    cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+    write, and only if there are any.
     """
 
 
@@ -1303,9 +1313,9 @@ class Execution(TypedDict):
     details.
     """
     warnings: NotRequired[list[Warning]]
-    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-    are any.
+    """Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+    cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+    write, and only if there are any.
     """
 
 
@@ -1332,11 +1342,12 @@ class ExplainedGate(TypedDict):
     detail: str | None
     """A sentence that explains why this check blocks work. `null` if it does not."""
     gate: str
-    """Its name: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`, `tenant_pause`,
-    `queue_pause`, `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`,
-    `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`,
-    `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of
-    schedules also `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
+    """The name of the condition: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`,
+    `tenant_pause`, `queue_pause`, `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`,
+    `queue_limit`, `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`,
+    `key_throttle`, `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`,
+    `queue_key_rate`, `memory` or `worker`. Schedules also have `schedule_pause`, `completed`, `parents`, `quota` and
+    `latest_run`. A failed `latest_run` reports a problem, but does not block the next run. More names may be added.
     """
     limit: int | None
     """The limit that is reached."""
@@ -1766,11 +1777,13 @@ class JoinSettings(TypedDict):
     backup settings to pass on. If the table has no `directory`, the new node uses its default backup directory.
     """
     cluster_name: str | None
-    """The `cluster_name`. Set only if `node` is set."""
+    """The `cluster_name` setting for the new node's configuration. Set only if `node` is set."""
     http_calls: str | None
-    """The keys of `[http_calls]`, in TOML. Set only if `node` is set."""
+    """The `[http_calls]` settings for the new node's configuration, in TOML. Set only if `node` is set."""
     left_out_files: NotRequired[list[str]]
-    """The files that the settings refer to. You must copy them to the new node yourself. Empty unless `node` is set."""
+    """The paths of files that the new node's settings refer to. You must copy these files to the new node yourself.
+    Empty unless `node` is set.
+    """
     left_out_settings: NotRequired[list[str]]
     """The configuration keys that have non-default values on the leader, but are not copied to the new node. Empty
     unless `node` is set.
@@ -2062,7 +2075,7 @@ LostReason = Literal[
 
 
 class LostRun(TypedDict):
-    """A run or one-off job that belongs to a problem."""
+    """A schedule's run or a one-off job that is part of a reported problem, usually because it failed or was missed."""
 
     detail: NotRequired[str | None]
     """An explanation of `reason`, for display to users."""
@@ -2156,7 +2169,9 @@ class MissedRuns(TypedDict):
     at_least: bool
     """Whether counting stopped early, so that the counts are lower bounds."""
     before_restore: int
-    """How many of them were due before the restore, and so may already have run. Only these can be skipped."""
+    """How many of the missed runs were due before the restore, and so may already have run. Only these runs can be
+    skipped.
+    """
     first_at: Instant | None
     """The first missed time."""
     last_at: Instant | None
@@ -2170,7 +2185,9 @@ class MissedRuns(TypedDict):
     tenant: str
     """The schedule's tenant."""
     would_start: int
-    """How many of them the schedule's policy for missed runs would start."""
+    """How many of the missed runs would start under the schedule's `misfire` policy. It is 0 while the tenant or the
+    cluster is paused.
+    """
 
 
 class Move(TypedDict):
@@ -2242,7 +2259,9 @@ class NewInvitation(TypedDict):
     invitation: Invitation
     """The invitation's name and purpose."""
     link: NotRequired[str | None]
-    """For a person: the link that signs a browser in. It contains the secret, and `punctual join` accepts it too."""
+    """For a person's invitation: a link that signs the person in to the console. The link contains the invitation's
+    secret, and can also be passed to `punctual join`.
+    """
     secret: str
     """The argument of `punctual join`."""
 
@@ -2462,7 +2481,9 @@ class OpenProblems(TypedDict):
     paused_schedules: NotRequired[int | None]
     """The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6."""
     warnings: NotRequired[list[Warning]]
-    """Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels."""
+    """Warnings about the set-up, such as a joined host that has not connected. These warnings are never sent to
+    notification channels.
+    """
 
 
 # A bulk operation, with its progress.
@@ -2638,7 +2659,9 @@ class Overview(TypedDict):
     paused_schedules: NotRequired[int | None]
     """The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6."""
     warnings: NotRequired[list[Warning]]
-    """Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels."""
+    """Warnings about the set-up, such as a joined host that has not connected. These warnings are never sent to
+    notification channels.
+    """
 
 
 class ParentResult(TypedDict):
@@ -2754,9 +2777,9 @@ class Plan(TypedDict):
     status: PlanStatus
     """The plan's status at its latest evaluation."""
     warnings: NotRequired[list[Warning]]
-    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-    are any.
+    """Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+    cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+    write, and only if there are any.
     """
 
 
@@ -3275,8 +3298,9 @@ class RecentActivity(TypedDict):
     has_more_running: bool
     """Whether other executions may be running too."""
     has_more_schedules: bool
-    """Whether other schedules may have had outcomes too. Only the first 200 schedules without a group, by tenant and
-    name, are examined.
+    """Whether `schedules` may omit some schedules that had an outcome. That list has at most 15 schedules, chosen from
+    the first 200 that have no group. The server counts those 200 one tenant at a time, in order of schedule name.
+    Schedules in a group are never listed, and do not make this field true.
     """
     hours: list[HourActivity]
     """The last 24 full hours and the current one, oldest first."""
@@ -3334,7 +3358,9 @@ class RedeemInvitation(TypedDict):
     invitation: NotRequired[str]
     """The argument of `punctual join`."""
     session: NotRequired[bool | None]
-    """For a person: if true, `token` becomes a browser session, which expires after at most 30 days."""
+    """Only for a person's invitation. If true, the secret in `token` becomes the token of a browser session, which
+    expires after at most 30 days.
+    """
     token: NotRequired[str]
     """A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
     existing token, the request uses the invitation up and grants nothing.
@@ -3485,9 +3511,9 @@ class ReportResults(TypedDict):
     server_time: Instant | None
     """The cluster's time when the response was created."""
     warnings: NotRequired[list[Warning]]
-    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-    are any.
+    """Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+    cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+    write, and only if there are any.
     """
 
 
@@ -3510,8 +3536,8 @@ class RerunResult(TypedDict):
     """The result of a request to repeat a problem's failed or missed runs and one-off jobs."""
 
     at_least: bool
-    """Whether counting stopped early, so that `count` is a lower bound. The bulk operations also repeat the work that
-    was not counted.
+    """Whether the server stopped counting early, so that `count` is a lower bound. The runs and jobs that were not
+    counted are still repeated.
     """
     count: int
     """The number of runs and jobs to repeat."""
@@ -3526,7 +3552,7 @@ class RerunResult(TypedDict):
     resumed: int
     """The number of schedules to resume."""
     runs: list[LostRun]
-    """The first 1,000 of those runs and jobs."""
+    """The runs and jobs to repeat. Only the first 1,000 are listed."""
 
 
 class Reschedule(TypedDict):
@@ -3697,9 +3723,11 @@ class RestoreStatus(TypedDict):
     skipped_jobs: int
     """The number of jobs from the backup that were cancelled because an admin chose to skip them."""
     state_at: Instant | None
-    """The time of the restored state. Writes between this time and `restored_at` are lost."""
+    """The point in time to which the cluster was restored. Writes between this time and `restored_at` are lost."""
     work: RestoredWork | None
-    """The work that would start; `null` unless the cluster is held and waits for an admin."""
+    """The work that would start if an admin ended the hold and chose `run`. `null` unless the cluster is on hold after
+    a restore and waits for that decision.
+    """
 
 
 class RestoredWork(TypedDict):
@@ -3708,7 +3736,7 @@ class RestoredWork(TypedDict):
     """
 
     at_least: bool
-    """Whether counting stopped early, so that more schedules may have missed runs."""
+    """Whether counting stopped early. If true, more schedules may have missed runs than `schedule_count` says."""
     batch_count: int
     """The number of batches that have not ended."""
     job_count: int
@@ -3969,8 +3997,8 @@ class Schedule(TypedDict):
     key_slots: NotRequired[int | None]
     """Number of slots of the concurrency key that one lease uses. Default: 1."""
     kind: NotRequired[str | None]
-    """Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
-    the schedule by its group and key.
+    """The job kind, which selects the worker's handler. Default: the schedule's id, or `schedule_group` if the request
+    names the schedule by its group and key.
     """
     labels: NotRequired[dict[str, str] | None]
     """Labels for filtering the schedule and its executions, at most 32."""
@@ -4031,8 +4059,8 @@ class Schedule(TypedDict):
     """
     schedule_key: NotRequired[str | None]
     """The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
-    from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for
-    that id.
+    from the group and the key, and the schedule keeps both until it is deleted. In a URL path, you can write
+    `GROUP=KEY` in place of that id.
     """
     status: NotRequired[ScheduleStatus | None]
     """Current status, set by the server and ignored in requests."""
@@ -4061,8 +4089,8 @@ class ScheduleBatch(TypedDict):
     """
 
     cancel_open: NotRequired[CancelMode | None]
-    """Also cancels the open executions of the schedules in `delete`. `request` asks the workers of running ones to
-    stop; `now` ends their leases.
+    """If set, the unfinished executions of the schedules in `delete` are cancelled too. The value decides how running
+    executions stop: `request` asks their workers to stop, and `now` ends their leases at once.
     """
     create_paused: NotRequired[bool | None]
     """New schedules start paused, and existing ones keep their state. Needs feature level 8."""
@@ -4082,9 +4110,9 @@ class ScheduleBatchResult(TypedDict):
     items: list[ScheduleResult]
     """One result for each schedule, in request order."""
     warnings: NotRequired[list[Warning]]
-    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-    are any.
+    """Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+    cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+    write, and only if there are any.
     """
 
 
@@ -4100,7 +4128,7 @@ class ScheduleChanges(TypedDict):
     retry: NotRequired[RetryPolicy | None]
     """Replaces the whole retry policy; omitted fields take their defaults."""
     schedule_group: NotRequired[str | None]
-    """The new schedule group. A schedule with a `schedule_key` keeps its group."""
+    """The group to move the schedules to. Schedules that have a `schedule_key` stay in their current group."""
     timeouts: NotRequired[Timeouts | None]
     """Replaces all time-outs."""
 
@@ -4128,7 +4156,7 @@ class ScheduleDays(TypedDict):
 
 
 class ScheduleGroup(TypedDict):
-    """A schedule group. It exists as long as a schedule names it."""
+    """A named group of schedules. It exists as long as at least one schedule has that name as its `schedule_group`."""
 
     queues: list[str]
     """The queues of those schedules."""
@@ -4168,8 +4196,8 @@ class SchedulePatch(TypedDict):
     key_slots: NotRequired[int | None]
     """Number of slots of the concurrency key that one lease uses. Default: 1."""
     kind: NotRequired[str | None]
-    """Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
-    the schedule by its group and key.
+    """The job kind, which selects the worker's handler. Default: the schedule's id, or `schedule_group` if the request
+    names the schedule by its group and key.
     """
     labels: NotRequired[dict[str, str] | None]
     """Labels for filtering the schedule and its executions, at most 32."""
@@ -4230,8 +4258,8 @@ class SchedulePatch(TypedDict):
     """
     schedule_key: NotRequired[str | None]
     """The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
-    from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for
-    that id.
+    from the group and the key, and the schedule keeps both until it is deleted. In a URL path, you can write
+    `GROUP=KEY` in place of that id.
     """
     status: NotRequired[ScheduleStatus | None]
     """Current status, set by the server and ignored in requests."""
@@ -4251,7 +4279,7 @@ class ScheduleResult(TypedDict):
     result: ItemStatus
     """The item's HTTP status, and the error if it was rejected."""
     revision: str | None
-    """Its revision after the write; `null` if it was rejected, skipped or deleted."""
+    """The schedule's revision after the write; `null` if the item was rejected or skipped, or is a deletion."""
     schedule_id: str | None
     """Name of the schedule."""
 
@@ -4447,9 +4475,9 @@ class SubmitBatchResult(TypedDict):
     `next_ids`.
     """
     warnings: NotRequired[list[Warning]]
-    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
-    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
-    are any.
+    """Warnings about this write, such as a possible mistake in a schedule's rule, an HTTP job or notification that
+    cannot be delivered as written, or something left out for lack of memory. Present only in the response to a
+    write, and only if there are any.
     """
 
 
@@ -4821,7 +4849,7 @@ class UnfinishedChange(TypedDict):
     """A bulk operation or a plan that has not ended."""
 
     description: str
-    """The operation's action and filter, or the plan's status."""
+    """For a bulk operation, its action and filter. For a plan, its status."""
     done: int
     """The number of items that are done."""
     id: str
@@ -4836,7 +4864,7 @@ class UnfinishedJobs(TypedDict):
     """A tenant's unfinished jobs in one queue."""
 
     delayed: int
-    """Jobs that wait for their time, or for other jobs."""
+    """The number of jobs that are not due yet, or that wait for other jobs."""
     queue: str
     """The queue."""
     ready: int
@@ -5291,13 +5319,15 @@ class Calls:
         return self.call("GET", "/v1/cluster/backup/status", query={"consistency": consistency, "min_index": min_index})
 
     def confirm_backups_off(self, *, dry_run: bool | None = None) -> BackupStatus:
-        """Confirms that scheduled backups were switched off on purpose. The next scheduled backup makes them expected
-        again.
+        """Confirms that scheduled backups were switched off on purpose, so that their absence is not reported as a
+        problem. If a scheduled backup runs later, the cluster expects backups again.
         """
         return self.call("POST", "/v1/cluster/backup:confirm-off", query={"dry_run": dry_run})
 
     def confirm_uploads_off(self, *, dry_run: bool | None = None) -> BackupStatus:
-        """Confirms that uploads of backups were switched off on purpose. The next upload makes them expected again."""
+        """Confirms that uploads of backups were switched off on purpose, so that their absence is not reported as a
+        problem. If a backup is uploaded later, the cluster expects uploads again.
+        """
         return self.call("POST", "/v1/cluster/backup:confirm-uploads-off", query={"dry_run": dry_run})
 
     def request_backup(self, *, dry_run: bool | None = None) -> BackupStatus:
@@ -5362,8 +5392,9 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> RestoreStatus:
-        """Ends the hold after a restore, and runs or skips the work from the backup. The hold lasts until all work is
-        handled; `GET /v1/cluster/restore` shows when. Nothing changes if the cluster is not held.
+        """Ends the hold after a restore, and runs or skips the work from the backup. The hold ends once that choice has
+        been applied to all work; poll `GET /v1/cluster/restore` until `held` is false. Nothing changes if the
+        cluster is not held.
         """
         return self.call(
             "POST",
@@ -6046,8 +6077,8 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> RerunResult:
-        """Repeats a problem's lost work: the latest lost run of each schedule and host, and each lost one-off job.
-        Repeating the request is safe.
+        """Reruns a problem's failed or missed work: the latest such run of each schedule and host, and each such
+        one-off job. Repeating the request is safe.
         """
         return self.call(
             "POST",
@@ -7664,7 +7695,9 @@ class Calls:
         create_paused: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Schedule:
-        """Creates a schedule. An omitted name is derived from its group and key, or else generated."""
+        """Creates a schedule. If `schedule_id` is omitted, it is derived from `schedule_group` and `schedule_key`, or
+        generated if there is no key.
+        """
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules",
@@ -8148,8 +8181,8 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> NewToken:
-        """Replaces a token's secret, and optionally its expiry. The old secret, and the tokens derived with it, expire
-        after `keep_old`.
+        """Replaces a token's secret, and optionally its expiry. The old secret, and the tokens already derived from
+        this token, stay valid for at most the duration `keep_old`. For a person's token, they expire at once.
         """
         return self.call(
             "POST",
