@@ -28,7 +28,8 @@ class Guest:
         self.serial.settimeout(COMMAND_SECONDS)
         self.lines = self.serial.makefile("rb")
         options = [
-            ("-accel", "kvm" if os.access("/dev/kvm", os.W_OK) else "tcg"),
+            # Some virtual machines have /dev/kvm, but a guest inside them never boots. Emulation works everywhere.
+            ("-accel", "tcg"),
             # The oldest CPU that the install guide allows.
             ("-cpu", "Westmere"),
             ("-m", "2G"),
