@@ -114,6 +114,9 @@ def _repeats_host(history: History, execution: Json, run: Json) -> Violations:
     lineage = [earlier["execution_id"] for earlier in history.lineage(run)]
     if history.requests.forced & {execution["execution_id"], *lineage}:
         return
+    if run["cause"] == "backfill":
+        # A backfill can start so late that the earlier runs, with their hosts' results, have left the history.
+        lineage = [it["execution_id"] for it in history.listed if it["execution_id"] in lineage]
     for other in history.executions.values():
         if other is not execution and other.get("host") == execution["host"] and other["batch_id"] in lineage:
             is_earlier = history.ended.get(other["execution_id"], history.tick) < history.created[run["execution_id"]]
