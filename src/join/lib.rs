@@ -1,7 +1,7 @@
 //! Sets up a machine as a node, a host or a person's laptop: `punctual init`, `punctual invite` and `punctual join`.
 //!
 //! Invariants:
-//! 1. An invitation's secret is sent only to a server whose authority has the invitation's fingerprint.
+//! 1. An invitation's secret is sent only to a server whose CA certificate matches the invitation's fingerprint.
 //! 2. Files, ports, names and the clock are checked before the invitation is used.
 //! 3. Files are replaced atomically, and a node's configuration is written after the files that it needs. So a repeated
 //!    command either starts again or finishes the work.
