@@ -103,5 +103,6 @@ def _may_blame(history: History, spec: Json, time: int, record: Json) -> bool:
     reasons = {skip_reason(parent.outcomes[t]) for t in around(time, window) if t in parent.outcomes}
     if record["parent_reason"] == "parent_failed":
         return bool(states[name] & (ENDED - {"succeeded"})) or "parent_failed" in reasons
-    # The parent is said to have skipped the time, or not to have it.
-    return time not in parent.outcomes or reasons != {None}
+    # The parent is said to have skipped the time, or not to have it. If the parent's pause ended since the last snapshot,
+    # it can have caught up after the child's skip. `owed` checks that the child then runs.
+    return time not in parent.outcomes or reasons != {None} or parent.last_paused == history.tick
