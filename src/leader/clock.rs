@@ -8,7 +8,7 @@
 //! 3. Without confirmation ([`LogTimeClock::check_wall_clock`]), timestamps are never further ahead of trusted time
 //!    than [`ClockLimits`] allows.
 //!
-//! ARCHITECTURE.md has the table of who may lead and which clock time then follows; `tests` has a case for each row.
+//! The table in docs/concepts/clocks.md says who may lead, and which clock is used. `tests` has a case for each row.
 //! Trusted time is stored as one instant, `zero`: its value when the monotonic clock was at zero.
 
 mod offset;

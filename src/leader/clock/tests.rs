@@ -1,4 +1,4 @@
-//! Tests each row of the clock table in ARCHITECTURE.md, and how timestamps advance between elections.
+//! Tests each row of the clock table in docs/concepts/clocks.md, and how timestamps advance between elections.
 
 use parking_lot::Mutex;
 
