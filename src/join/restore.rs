@@ -30,7 +30,7 @@ const RESTORED_FROM: &str = "restored-from";
 /// A marker file in the data directory. It exists if the backup was restored with `--hold`, which keeps jobs from
 /// starting.
 const RESTORED_HELD: &str = "restored-held";
-/// Maximum number of hosts, and of tokens, that the message about reconnecting lists. JSON output lists all of them.
+/// Maximum number of hosts, and of tokens, to show in the instructions for reconnecting. JSON output has them all.
 const NAMES_SHOWN: usize = 100;
 
 pub(crate) fn was_restored_from(data_dir: &Path, backup: &Path) -> bool {

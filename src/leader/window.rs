@@ -17,9 +17,9 @@ const SCALE_MAX: usize = 16;
 /// bandwidth. When many schedules fire at once, the first entry is normally small enough to measure. If long schedule
 /// ids make it too large, the commit time of the latest small write stays in use.
 const MEASURED_ENTRY_BYTES: usize = 32 << 10;
-/// The factor on the in-flight limits rises by one for every this many log entries that commit without queueing delay.
-/// Several entries commit in each round trip, so faster growth would raise the limits too far before the first delay is
-/// noticed. Other tenants would then wait.
+/// Number of log entries that must commit without queueing delay before the in-flight limits grow by one step.
+/// Several entries commit in each round trip, so a smaller number would raise the limits too far before the first delay
+/// is noticed. Other tenants would then wait.
 const ENTRIES_PER_STEP: usize = 8;
 /// How much `Window::credit` falls when a log entry takes more than twice the usual time to commit.
 const QUEUED_PENALTY: usize = 3;

@@ -13,11 +13,9 @@ import { warnOnce } from "./warnings.js";
 
 const KEY_BYTES_MAX = 512;
 const PAGE_SIZE = 1_000;
-/**
- * Maximum number of schedules that `scheduleMany` writes concurrently. It is enough to fill each batch request, and
- * their total size stays far below the client's `maxPendingBytes` limit.
- */
+/** Maximum number of schedules that `scheduleMany` writes concurrently. This many fill each batch request. */
 const ROWS_AT_ONCE = 4_000;
+/** Limit on the total size of those writes, which keeps them far below the client's `maxPendingBytes`. */
 const CHARACTERS_AT_ONCE = 8 << 20;
 const ERRORS_MAX = 1_000;
 const NEW_FIELDS = ["/schedule_group", "/schedule_key", "/skip_past", "/delete", "/create_paused", "/cancel_open"];
