@@ -20,6 +20,7 @@ FIXED_SEEDS = [4]
 EXAMPLES_PER_SEED = 20
 # Random steps rarely keep up healthy use for long, and a few examples do not reach every kind of step.
 SCRIPTS = [Path(__file__).with_name(name) for name in ("healthy.steps", "every-kind.steps")]
+SCRIPTS += sorted(Path(__file__).with_name("regressions").glob("*.steps"))
 # How often to look again before something counts as missing. Only a finding uses these rounds up.
 PATIENCE = 30
 # The same while shrinking, and for a promise that is already known to be broken.

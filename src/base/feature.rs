@@ -225,3 +225,6 @@ pub const BULK_PAUSES: Feature = Feature(8);
 /// Every node handles Raft append requests and snapshot chunks in the order in which they arrive. So the leader can
 /// send the next one without waiting for a response.
 pub const PIPELINED_REPLICATION: Feature = Feature(8);
+/// If a chained schedule's run fails after the schedule has skipped a later time because of a parent, both the failure
+/// and the skip are recorded.
+pub const LATE_CHILD_FAILURES: Feature = Feature(8);

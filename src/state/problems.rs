@@ -31,7 +31,7 @@ use crate::history::first_row;
 use crate::memory::MemoryState;
 use punctual_base::fault::Fault;
 use punctual_base::feature::{
-    POSTPONED_JOBS, PROBLEM_ALERTS, PROBLEM_INDEX, PURGING, RECOMMENDED_ALERTS,
+    LATE_CHILD_FAILURES, POSTPONED_JOBS, PROBLEM_ALERTS, PROBLEM_INDEX, PURGING, RECOMMENDED_ALERTS,
 };
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_base::rule::When;
@@ -141,6 +141,17 @@ fn merge(slot: &mut Option<Miss>, mut new: Miss) -> &Miss {
     slot.insert(new)
 }
 
+const fn is_parent_skip(miss: &Miss) -> bool {
+    matches!(miss.cause, MissCause::Parent(_))
+}
+
+/// Whether `new` is a failed or expired run, and the schedule has already skipped a later time because of a parent.
+fn is_behind_parent_skip(status: &ScheduleStatus, new: &Miss) -> bool {
+    let latest = status.evidence.as_ref().and_then(|it| it.miss.as_ref());
+    matches!(new.cause, MissCause::Failed | MissCause::Expired)
+        && latest.is_some_and(|it| is_parent_skip(it) && it.due_at > new.due_at)
+}
+
 fn record(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -157,6 +168,13 @@ fn record(
         && status.recent.iter().any(is_later_success)
     {
         return Ok(());
+    }
+    if context.has(LATE_CHILD_FAILURES) && is_behind_parent_skip(status, &new) {
+        // The skip's problem can end when the parent recovers, but this run's problem must remain.
+        return update(context, tenant, id, status, |evidence| {
+            evidence.earlier.take_if(|it| is_parent_skip(it));
+            merge(&mut evidence.earlier, new);
+        });
     }
     let has_alerts = context.has(PROBLEM_ALERTS);
     let tolerated_for = match new.cause {

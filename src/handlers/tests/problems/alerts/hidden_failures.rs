@@ -2,7 +2,8 @@
 
 use serde_json::json;
 
-use super::{NONE, Site, ask, rarely};
+use super::{NONE, Site, ask, hourly, rarely};
+use crate::testing::each;
 use punctual_base::time::Millis;
 
 #[tokio::test(start_paused = true)]
@@ -128,4 +129,34 @@ async fn a_sequence_that_falls_behind_is_a_backlog_that_names_its_key() {
     );
     assert_eq!(site.end_all(|_| None).await, 108);
     assert_eq!(site.idle(2, 10).await, ["recovered"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_childs_failure_outlasts_its_parents_recovery_in_either_order() {
+    for fails_first in [true, false] {
+        let site = Site::with(hourly(json!({}))).await;
+        let child = json!({"rule": null, "after_schedules": ["s"], "run_if": "failed"});
+        site.put("alert", child).await;
+        site.pass(60).await;
+        site.work("fail").await;
+        site.pass(0).await;
+        let lease = site.claim().await;
+        if fails_first {
+            site.report(&lease, "fail").await;
+        }
+        // The parent misses some times, so the child skips them.
+        site.pass(190).await;
+        if !fails_first {
+            site.report(&lease, "fail").await;
+        }
+        site.work("complete").await;
+        site.pass(1).await;
+        let problems = site.problems().await;
+        let details = each(&problems, "detail");
+        assert_eq!(details, ["alert failed: Db: refused"], "{fails_first}");
+
+        site.rerun(&problems[0]).await;
+        site.work("complete").await;
+        assert_eq!(site.causes().await, NONE, "{fails_first}");
+    }
 }
