@@ -18,6 +18,7 @@ class Inbox:
         # The description of each open alert, by problem id.
         self.open: dict[str, str] = {}
         self.received: list[str] = []
+        self.expired: set[str] = set()
         if self.is_subscribed:
             node.ok("PUT", f"/v1/tenants/{tenant}/channels/ops", {"type": "webhook", "url": "https://example.invalid/"})
             settings = {"channels": ["ops"], "on": ["problems"], "at_most_every": "0s"}
@@ -34,6 +35,15 @@ class Inbox:
         if leases:
             items = [{name: lease[name] for name in ("execution_id", "attempt", "fencing_token")} for lease in leases]
             node.ok("POST", "/v1/leases:complete", {"worker_id": "inbox", "leases": items})
+
+    def note_expired(self, node: Node, executions: list[Json]) -> None:
+        """Accepts recovery messages that expired during a jump of the clock, when the checker could not deliver them."""
+        for job in executions:
+            if job["queue"] == QUEUE and job["state"] == "expired" and job["execution_id"] not in self.expired:
+                self.expired.add(job["execution_id"])
+                payload = node.ok("GET", f"/v1/tenants/{self.tenant}/executions/{job['execution_id']}")["payload"]
+                if payload["event"]["event"] == "recovered":
+                    self._note(payload["source"].removeprefix("problem/"), payload["event"])
 
     def _note(self, problem: str, event: Json) -> None:
         if event["event"] == "recovered":

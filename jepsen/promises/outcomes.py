@@ -8,6 +8,8 @@ from times import DAY, SECOND, around, millis, text
 
 SUCCESSES_KEPT = 3 * DAY
 MISFIRE_THRESHOLD = 60 * SECOND
+# A waiting child can take up to two hours to notice that a parent was deleted.
+AFTER_DELETION = "1: an inherited time has an outcome after a parent's deletion"
 
 
 def broken(history: History) -> Violations:
@@ -35,7 +37,13 @@ def owed(history: History) -> Violations:
             if not (source := schedule.times[time]):
                 yield Violation("1: a scheduled time has an outcome", f"{schedule.name} has none for {text(time)}")
             elif time in source.outcomes and not _may_wait(history, schedule, source, time):
-                yield Violation("1: an inherited time has an outcome", f"{schedule.name} has none for {text(time)}")
+                promise = AFTER_DELETION if _has_lost_ancestor(history, schedule) else "1: an inherited time has an outcome"
+                yield Violation(promise, f"{schedule.name} has none for {text(time)}")
+
+
+def _has_lost_ancestor(history: History, child: Schedule) -> bool:
+    parents = [it for it in history.incarnations.values() if it.name in child.parents]
+    return any(history.schedules.get(it.name) is not it or _has_lost_ancestor(history, it) for it in parents)
 
 
 def _may_wait(history: History, child: Schedule, source: Schedule, time: int) -> bool:

@@ -159,6 +159,7 @@ class Trial:
                     self.latest.occurrences[name] if is_known else node.items(f"{tenant}/schedules/{name}/occurrences")
                 )
             executions = node.items(f"{tenant}/executions")
+            self.user.inbox.note_expired(node, executions)
             has_mail = any(job["queue"] == alerts.QUEUE and job["state"] == "ready" for job in executions)
             if alert_rounds < ALERT_ROUNDS and (has_mail or self.user.inbox.differences(listed or [])):
                 self.user.inbox.receive(node)
@@ -177,7 +178,8 @@ class Trial:
     def _insist_on(self, wanted: set[Violation]) -> None:
         rounds = 0
         while missing := sorted(wanted & self.owed_since.keys()):
-            self._nudge(NUDGES, rounds, missing[0])
+            is_slow = all(violation.promise == outcomes.AFTER_DELETION for violation in missing)
+            self._nudge(LONG_NUDGES if is_slow else NUDGES, rounds, missing[0])
             rounds += 1
 
     def _nudge(self, nudges: list[int], rounds: int, missing: Violation) -> None:
@@ -210,21 +212,30 @@ class Trial:
     def _work_off(self) -> None:
         """Schedules keep firing meanwhile, so only the work that was open at first must end."""
         for _ in range(CHAIN_LENGTH):
-            rounds, waiting = 0, self._unfinished()
+            rounds, items, waiting = 0, self._operation_items(), self._unfinished()
             while waiting:
                 ended = len(self.user.history.ended)
                 self.user.work()
                 self.observe()
+                if self._operation_items() > items:
+                    # An operation waits a real second after each item that was blocked, so each item gets full patience.
+                    items, rounds = self._operation_items(), min(rounds, len(LONG_NUDGES))
                 if len(self.user.history.ended) == ended:
                     self._nudge(LONG_NUDGES, rounds, Violation("5: all work ends", "; ".join(waiting.values())))
                     rounds += 1
                 waiting = {key: about for key, about in self._unfinished().items() if key in waiting}
 
+    def _operations(self) -> list[Json]:
+        return self.node.items("/v1/operations", f"&tenant={self.user.name}") if self.user.has_operations else []
+
+    def _operation_items(self) -> int:
+        return sum(operation["done"] for operation in self._operations())
+
     def _unfinished(self) -> dict[str, str]:
         history = self.user.history
         found = {e["execution_id"]: f"{describe(e)} {e['waiting_for']}" for e in history.listed if e["state"] not in ENDED}
         found |= {key: f"a batch is {batch['state']}" for key, batch in history.batches.items() if not batch["ended_at"]}
-        for operation in self.node.items("/v1/operations", f"&tenant={self.user.name}") if self.user.has_operations else []:
+        for operation in self._operations():
             if not operation["ended_at"]:
                 found[operation["operation"]] = f"a {operation['action']} waits for {operation['waits_for']}"
         return found
