@@ -79,6 +79,8 @@ def test_the_archive_and_the_debian_package_have_the_whole_manual(archive: Path,
     output("dpkg-deb", "--extract", release("*.deb"), ".")
     for folder in (archive, Path("usr/share/doc/punctual")):
         assert (folder / "clients/python/README.md").is_file()
+        examples = re.findall(r"config/examples/\S+", (folder / "README.md").read_text())
+        assert examples and all((folder / example).is_file() for example in examples), folder
         for page in [folder / "README.md", folder / "docs/README.md", *folder.glob("docs/*/*.md")]:
             links = re.findall(r"\]\(([\w./-]*[./][\w-]+)[#)]", page.read_text())
             assert [link for link in links if not (page.parent / link).exists()] == [], page
