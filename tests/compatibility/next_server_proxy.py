@@ -87,7 +87,7 @@ class Handler(BaseHTTPRequestHandler):
     server: Proxy
 
     def handle(self) -> None:
-        # Tests kill their clients and nodes.
+        # Ignore broken connections, because tests kill their clients and nodes.
         with contextlib.suppress(OSError, http.client.HTTPException):
             super().handle()
 

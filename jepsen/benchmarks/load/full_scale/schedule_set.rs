@@ -42,7 +42,8 @@ pub struct ScheduleSet {
     pub(super) schedules: usize,
     bursts: Vec<usize>,
     jittered: usize,
-    /// Whether one tenant has all schedules except the steady ones, in one group and each with a key.
+    /// Whether this is the `per-user` benchmark. In it, one tenant has a schedule for each user, all in one schedule
+    /// group. A second tenant has the steady background load.
     pub(super) is_per_user: bool,
 }
 
