@@ -246,6 +246,12 @@ async fn a_rollback_outlasts_repairs_and_takes_a_held_deletion_back() {
         )
         .await;
     assert!(again.unwrap().success().unwrap_err().contains("pinned"));
+    // A plan leaves a quarantined job alone.
+    let plan = fixture.plan(&jobs("web", 1, 3), Value::Null).await;
+    assert_eq!(plan["status"], "empty");
+    fixture.steer("web0", "repair").await;
+    holds(1, true).await;
+    fixture.settled().await;
     fixture.apply(&jobs("web", 1, 3)).await;
     holds(3, true).await;
     let prune = fixture
