@@ -1,4 +1,4 @@
-"""A release without links for people cannot misuse one. Usage: person_invitation.py OLD NEW"""
+"""A release either accepts a person's link, or cannot misuse it. Usage: person_invitation.py OLD NEW"""
 
 import subprocess
 import sys
@@ -14,10 +14,24 @@ def fails(binary: str, home: Path, message: str, *words: str) -> None:
         sys.exit(f"{words[0]} should have failed with {message!r}: {done.stdout}{done.stderr}")
 
 
-def main(old: str, new: str, folder: Path) -> None:
-    if subprocess.run([old, "init", "--help"], capture_output=True, check=False).returncode:
-        print("this release has no `init`")
-        return
+def has_command(binary: str, *words: str) -> bool:
+    return subprocess.run([binary, *words, "--help"], capture_output=True, check=False).returncode == 0
+
+
+def accepts_links(old: str, new: str, folder: Path) -> None:
+    home = folder / "node"
+    init(old, home)
+    for name, server, client in (("ada", old, new), ("bo", new, old)):
+        with serving(server, home):
+            link = run(server, home, "invite", "person", name, "--role", "operator").decode().strip()
+            run(client, folder / name, "join", link)
+            # The first person's token must also work after the upgrade.
+            for laptop in {"ada", name}:
+                run(client, folder / laptop, "schedule", "list")
+    print("the release and this build accept each other's links for people")
+
+
+def rejects_links(old: str, new: str, folder: Path) -> None:
     home, laptop = folder / "node", folder / "laptop"
     invite = ("invite", "person", "ada", "--role", "operator")
     init(old, home)
@@ -38,6 +52,15 @@ def main(old: str, new: str, folder: Path) -> None:
         run(new, laptop, "join", link)
         run(new, laptop, "schedule", "list")
     print("the release's join neither uses a person's invitation nor takes it for a node's, and still joins a host")
+
+
+def main(old: str, new: str, folder: Path) -> None:
+    if not has_command(old, "init"):
+        print("this release has no `init`")
+    elif has_command(old, "invite", "person"):
+        accepts_links(old, new, folder)
+    else:
+        rejects_links(old, new, folder)
 
 
 if __name__ == "__main__":
