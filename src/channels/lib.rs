@@ -269,7 +269,7 @@ impl NotificationSender {
             None => known.is_some_and(|(memory, event)| is_superseded(event, overtaken, memory)),
         };
         let cluster_id = reader.cluster.original_id.unwrap_or(reader.cluster.id);
-        let tenant = Some(row.tenant).filter(|_| origin == Some(Cause::Notification));
+        let tenant = (origin == Some(Cause::Notification)).then_some(row.tenant);
         let settings = reader
             .tenants
             .get(&row.tenant)

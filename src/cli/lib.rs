@@ -75,7 +75,6 @@ const READS: &[&str] = &[
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
 
 /// Runs the command line of this process.
-#[must_use]
 pub fn main() -> ExitCode {
     run(&std::env::args_os().collect::<Vec<_>>())
 }
@@ -87,7 +86,7 @@ fn run(words: &[OsString]) -> ExitCode {
     let matches = match parsed.map_err(|error| guesses::with_tips(error, words)) {
         Ok(matches) => matches,
         Err(error) if error.use_stderr() && is_about_plan(words) => {
-            output::usage(&error);
+            let _usage_code = output::usage(&error);
             return exit::Code::Failed.into();
         }
         // clap also returns `--help` and `--version` as errors. `usage` prints those to standard output.

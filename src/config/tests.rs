@@ -41,7 +41,7 @@ fn every_documented_default_is_the_real_one() {
     for key in keys().filter(|k| k.default.is_empty()) {
         let text = format!("{} = {}\n", key.path, key.example);
         let config = ServeConfig::parse(&text).unwrap();
-        let shown = Some(key.example).filter(|_| key.path != "peer_secret");
+        let shown = (key.path != "peer_secret").then_some(key.example);
         assert_eq!((key.get)(&config).as_deref(), shown, "{}", key.path);
         assert_ne!(
             config,

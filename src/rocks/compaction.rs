@@ -183,7 +183,7 @@ mod tests {
         let mut files = BTreeMap::new();
         for round in 0..8 {
             let mut batch = WriteBatch::default();
-            for key in [b'a', b'z'] {
+            for key in *b"az" {
                 batch.put(Family::Live, vec![key], vec![round]);
             }
             store.write(batch).unwrap();

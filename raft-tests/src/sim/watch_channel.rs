@@ -8,12 +8,12 @@ use std::task::{Poll, Waker};
 
 use openraft_rt::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft_rt::{OptionalSend, OptionalSync};
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
 
 use super::runtime::shuffle;
 
 struct SharedChannel<T> {
-    value: RwLock<T>,
+    value: RecursiveRwLock<T>,
     state: Mutex<ChannelState>,
 }
 
@@ -51,7 +51,7 @@ pub struct SimReceiver<T> {
 }
 
 /// A read guard for the channel's current value.
-pub struct SimWatchGuard<'a, T>(RwLockReadGuard<'a, T>);
+pub struct SimWatchGuard<'a, T>(RecursiveRwLockReadGuard<'a, T>);
 
 impl<T> std::ops::Deref for SimWatchGuard<'_, T> {
     type Target = T;
@@ -67,7 +67,7 @@ impl Watch for SimWatch {
 
     fn channel<T: OptionalSend + OptionalSync>(init: T) -> (SimSender<T>, SimReceiver<T>) {
         let shared = Arc::new(SharedChannel {
-            value: RwLock::new(init),
+            value: RecursiveRwLock::new(init),
             state: Mutex::new(ChannelState {
                 senders: 1,
                 receivers: 1,
@@ -140,7 +140,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<SimWatch, T> for SimSender<T> {
     }
 
     fn borrow_watched(&self) -> SimWatchGuard<'_, T> {
-        SimWatchGuard(self.0.value.read_recursive())
+        SimWatchGuard(self.0.value.read())
     }
 
     fn subscribe(&self) -> SimReceiver<T> {
@@ -176,11 +176,11 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<SimWatch, T> for SimReceiver<
     }
 
     fn borrow_watched(&self) -> SimWatchGuard<'_, T> {
-        SimWatchGuard(self.shared.value.read_recursive())
+        SimWatchGuard(self.shared.value.read())
     }
 
     fn borrow_and_update(&mut self) -> SimWatchGuard<'_, T> {
         self.seen = self.shared.state.lock().version;
-        SimWatchGuard(self.shared.value.read_recursive())
+        SimWatchGuard(self.shared.value.read())
     }
 }

@@ -155,7 +155,7 @@ impl ExecutionPage<'_> {
         let host = it.host.clone().or(summary.host);
         let worker = it.attempts.last().filter(|_| host.is_none());
         let worker = worker.map(|attempt| attempt.worker_id.clone());
-        let program = Some(summary.program).filter(|_| self.command_line().is_none());
+        let program = self.command_line().is_none().then_some(summary.program);
         let facts = [
             ("Program", program),
             ("Host", host),

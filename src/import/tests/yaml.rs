@@ -32,3 +32,16 @@ fn a_manifest_may_repeat_a_key_only_with_the_same_value() {
     let ((line, _), reason) = read("a: 1\na: 2\n", false).unwrap_err();
     assert!(line == 2 && reason.contains("line 1"), "{reason}");
 }
+
+/// The YAML specification forbids these forms, and `saphyr-parser` rejects some from 0.5 and all from 0.6.
+#[test]
+fn lenient_forms_that_releases_accept_are_still_read() {
+    for (text, expected) in [
+        ("a: [sh, -c, >out]\n", json!(["sh", "-c", ">out"])),
+        ("a: \"\u{1b}[0m\"\n", json!("\u{1b}[0m")),
+        ("a: b # it\u{92}s\n", json!("b")),
+    ] {
+        let documents = read(text, false).unwrap();
+        assert_eq!(documents[0].json(), json!({"a": expected}), "{text:?}");
+    }
+}

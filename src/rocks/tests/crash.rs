@@ -62,7 +62,7 @@ fn child_writes_without_end() {
     let store = WriteBackStore::new(Arc::new(store), 64 << 10);
     let from = number_in(&store, Family::Meta);
     println!();
-    for n in from + 1.. {
+    for n in from + 1..u64::MAX {
         store.write(nth_write(n)).unwrap();
         if n % 5_000 == 0 {
             store.flush().unwrap();
