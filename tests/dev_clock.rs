@@ -50,7 +50,10 @@ impl Node {
         ];
         let node = self.run(&[&words[..], &place].concat());
         let began = Instant::now();
-        while self.ask("GET", "/readyz", &Value::Null).is_none() {
+        let get = |path| self.ask("GET", path, &Value::Null);
+        // Reads succeed a moment before the leader accepts writes.
+        let accepts_writes = || get("/v1/cluster").is_some_and(|it| it["in_office"] == true);
+        while get("/readyz").is_none() || !accepts_writes() {
             assert!(began.elapsed() < TIMEOUT, "the node is not ready");
             std::thread::sleep(Duration::from_millis(20));
         }

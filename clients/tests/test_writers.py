@@ -96,7 +96,9 @@ class Site:
         def is_ready() -> bool:
             assert self.node.poll() is None, "the node did not start"
             with suppress(OSError):
-                return self.request("GET", SCHEDULES)[0].status == 200
+                # Reads succeed a moment before the leader accepts writes.
+                has_token = self.request("GET", SCHEDULES)[0].status == 200
+                return has_token and bool(json.loads(self.request("GET", "/v1/cluster")[1])["in_office"])
             return False
 
         serve = [BIN, "serve", "--listen", self.address]

@@ -68,8 +68,8 @@ def running(binary, data_dir, environment=os.environ, token=None):
 
 def is_serving(node):
     try:
-        # Reads succeed a moment before the leader accepts writes.
         node.get("/readyz")
-        return bool(node.get("/v1/tenants")["items"])
+        # Reads succeed a moment before the leader accepts writes.
+        return bool(node.get("/v1/tenants")["items"] and node.get("/v1/cluster")["in_office"])
     except (OSError, AssertionError):
         return False
