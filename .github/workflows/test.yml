@@ -32,7 +32,7 @@ jobs:
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
           # The oldest version that still gets security updates.
-          node-version: 22
+          node-version: 26
       # The scripts use it to install the tools that Debian lacks.
       - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
       - name: Set up git and Rust

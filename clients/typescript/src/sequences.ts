@@ -110,9 +110,7 @@ export class Lines {
     for (const name of names) this.#dropAbandoned(name);
     const lines = names.map((name) => this.#line(name));
     let timer: ReturnType<typeof setTimeout> | undefined;
-    let resolve!: (isRun: boolean) => void;
-    let reject!: (error: unknown) => void;
-    const reached = new Promise<boolean>((...both) => ([resolve, reject] = both));
+    const { promise: reached, resolve, reject } = Promise.withResolvers<boolean>();
     const stopWaiting = (): void => {
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);

@@ -125,10 +125,8 @@ def python_runs_a_job(release: Finder) -> None:
 
 
 def typescript_runs_a_job(release: Finder) -> None:
-    # Node.js 20 cannot run the example's one type annotation.
-    example = blocks("clients/typescript/README.md", "ts")[0].replace(": { to: string }", "")
-    Path("main.mjs").write_text(example)
-    assert "{ sent: true }" in with_node(release, """node main.mjs; node -e 'require("punctual/testing")'""")
+    Path("main.mts").write_text(blocks("clients/typescript/README.md", "ts")[0])
+    assert "{ sent: true }" in with_node(release, """node main.mts; node -e 'require("punctual/testing")'""")
 
 
 def go_runs_a_job(release: Finder, module: Path) -> None:

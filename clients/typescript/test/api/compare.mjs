@@ -7,7 +7,7 @@ const NULLISH = TypeFlags.Null | TypeFlags.Undefined | TypeFlags.Void;
 
 /** `pairs` lists the entry files as [released, current]. Returns the breaking changes of each pair. */
 export function breakingChanges(pairs) {
-  const options = { strict: true, module: ts.ModuleKind.NodeNext, lib: ["lib.es2022.d.ts"], types: ["node"] };
+  const options = { strict: true, module: ts.ModuleKind.NodeNext, lib: ["lib.es2024.d.ts"], types: ["node"] };
   const program = ts.createProgram(pairs.flat(), options);
   return pairs.map((files) => new Comparison(program, files).changes);
 }

@@ -27,7 +27,7 @@ export async function POST(request) {
 }`;
 
 test("under next start, a stop lets jobs finish, and error classes survive the build", async (t) => {
-  const [cwd, { url, client }, [port]] = [projectWith("next@15.5"), await startNode(t), await freePorts(1)];
+  const [cwd, { url, client }, [port]] = [projectWith("next@16.5"), await startNode(t), await freePorts(1)];
   for (const name of ["package.json", "dist"])
     cpSync(new URL(`../../${name}`, import.meta.url), join(cwd, "node_modules/punctual", name), { recursive: true });
   const readme = readFileSync(new URL("../../README.md", import.meta.url), "utf8");

@@ -37,7 +37,7 @@ setInterval(() => {}, 1000); // like an open connection
 await task.enqueue();`;
 
 test("one SIGTERM drains and ends a NestJS application", async (t) => {
-  const [cwd, { url }] = [projectWith("@nestjs/core@11"), await startNode(t)];
+  const [cwd, { url }] = [projectWith("@nestjs/core@12"), await startNode(t)];
   const child = start(t, process.execPath, ["--input-type=module", "-e", NEST], { PUNCTUAL_SERVER: url }, cwd);
   await until("it has exited", () => child.exitCode !== null || child.signalCode);
   assert.equal(await child.exited, 0, child.output);
