@@ -1,15 +1,10 @@
 //! Simulates an in-process scheduler that is built on the `cron` and `chrono-tz` crates.
-//!
-//! Invariant: each returned start time is later than the previous one, even if the `cron` crate returns a past time.
 
-use chrono::{DateTime, TimeDelta, TimeZone};
+use chrono::{DateTime, TimeZone};
 use chrono_tz::Tz;
 use cron::Schedule;
 
 use punctual_base::time::Timestamp;
-
-/// Maximum length of the period that a clock change can repeat, in seconds.
-const REPEATED_MAX: usize = 86_400;
 
 /// Parses an expression with the `cron` crate. A five-field expression first gets a seconds field, and that longer
 /// expression is returned too.
@@ -34,14 +29,6 @@ fn parse(text: &str) -> Result<Schedule, String> {
     })
 }
 
-/// One start of the job in the simulated scheduler.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct JobStart {
-    pub(super) at: Timestamp,
-    /// Whether the job started immediately because the `cron` crate returned a time in the past.
-    pub(super) at_once: bool,
-}
-
 /// Simulates the usual loop around the `cron` crate: call `schedule.after(&last).next()`, wait, run the job, and
 /// repeat.
 pub(super) struct CronCrateScheduler {
@@ -57,29 +44,10 @@ impl CronCrateScheduler {
         Some(Self { schedule, last })
     }
 
-    pub(super) fn next(&mut self) -> Option<JobStart> {
-        let next = self.schedule.after(&self.last).next()?;
-        if next > self.last {
-            self.last = next;
-            return Some(start(next, false));
-        }
-        // During the second instance of an hour that a clock change repeats, the `cron` crate returns times from the
-        // first instance, which are in the past. So the program runs the job immediately, again and again, until the
-        // hour is over.
-        let second = TimeDelta::seconds(1);
-        let at = self.last + second;
-        for _ in 0..REPEATED_MAX {
-            self.last += second;
-            if self
-                .schedule
-                .after(&self.last)
-                .next()
-                .is_none_or(|next| next > self.last)
-            {
-                break;
-            }
-        }
-        Some(start(at, true))
+    /// The time at which the job next starts.
+    pub(super) fn next(&mut self) -> Option<Timestamp> {
+        self.last = self.schedule.after(&self.last).next()?;
+        Some(Timestamp::from_millis(self.last.timestamp_millis()))
     }
 
     /// Formats `at` as local time with `chrono-tz`'s zone data, such as `2026-03-29T03:00:00`.
@@ -90,12 +58,5 @@ impl CronCrateScheduler {
             .timestamp_millis_opt(at.millis())
             .single();
         there.map_or_else(String::new, |at| format!("{:?}", at.naive_local()))
-    }
-}
-
-fn start(at: DateTime<Tz>, at_once: bool) -> JobStart {
-    JobStart {
-        at: Timestamp::from_millis(at.timestamp_millis()),
-        at_once,
     }
 }

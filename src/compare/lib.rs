@@ -137,10 +137,7 @@ reasons! {
     LostTime = "lost_time",
         "a clock change skips this time of day: Punctual runs the job once, right after the change; the cron crate does not run it";
     RepeatedTime = "repeated_time",
-        "a clock change repeats this time of day: Punctual keeps firing at the usual interval; the cron crate pauses during \
-         the repeated hour";
-    StartsAtOnce = "starts_at_once",
-        "while a clock change repeats an hour, the cron crate returns a time in the past, so a program that uses the crate starts its job again and again";
+        "a clock change repeats this time of day: Punctual runs the job once; the cron crate runs it twice";
     YearsEnd = "years_end", "the cron crate does not fire after the year 2100";
     ZoneData = "zone_data", "the time zone data in chrono-tz is older than Punctual's, and has a different offset for this time";
 }
@@ -251,7 +248,7 @@ impl RuleInterpretations {
         let mut theirs = process.next();
         for step in 0.. {
             let mine = ours.map(|f| f.nominal).filter(|at| *at <= end);
-            let other = theirs.map(|s| s.at).filter(|at| *at <= end);
+            let other = theirs.filter(|at| *at <= end);
             let Some(at) = mine.into_iter().chain(other).min() else {
                 break;
             };
@@ -261,9 +258,8 @@ impl RuleInterpretations {
             }
             last = at;
             let fire = ours.filter(|f| f.nominal == at);
-            let start = theirs.filter(|s| s.at == at);
+            let start = theirs.filter(|start| *start == at);
             let found = match (fire, start) {
-                (_, Some(start)) if start.at_once => Some((Side::There, Reason::StartsAtOnce)),
                 (Some(fire), None) => Some((Side::Here, self.reason(at, Some(fire), &process))),
                 (None, Some(_)) => Some((Side::There, self.reason(at, None, &process))),
                 _ => None,

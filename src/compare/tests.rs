@@ -57,40 +57,27 @@ fn weekday_numbers_are_a_day_apart() {
 }
 
 #[test]
-fn the_cron_crate_loses_a_time_that_the_clock_skips() {
+fn the_cron_crate_loses_a_skipped_time_and_runs_a_repeated_time_twice() {
     let found = compared("0 30 2 * * *", "Europe/Berlin", "2026-03-01T00:00:00Z");
-    assert_eq!(shown(&found), ["2026-03-29T03:00:00+02 Here lost_time"]);
-    assert_eq!(found.total, 1);
-}
-
-#[test]
-fn the_cron_crate_does_not_fire_in_a_repeated_hour() {
-    let found = compared(
-        "0 */15 0-3 * 11 *",
-        "America/New_York",
-        "2026-11-01T04:00:00Z",
-    );
-    let quarter = |m: &str| format!("2026-11-01T01:{m}:00-05 Here repeated_time");
-    assert_eq!(shown(&found), ["00", "15", "30", "45"].map(quarter));
-}
-
-#[test]
-fn a_past_time_from_the_cron_crate_does_not_stall_the_comparison() {
-    // The clock change repeats the hour from 01:00. At the second 01:20, the `cron` crate returns the first 01:30,
-    // which is in the past.
-    let found = compared(
-        "0 */15 * 1 11 *",
-        "America/New_York",
-        "2026-11-01T06:20:00Z",
-    );
     assert_eq!(
         shown(&found),
         [
-            "2026-11-01T01:20:01-05 There starts_at_once",
-            "2026-11-01T01:30:00-05 Here repeated_time",
-            "2026-11-01T01:45:00-05 Here repeated_time"
+            "2026-03-29T03:00:00+02 Here lost_time",
+            "2026-10-25T02:30:00+01 There repeated_time"
         ]
     );
+    assert_eq!(found.total, 2);
+}
+
+#[test]
+fn both_keep_an_interval_during_a_repeated_hour() {
+    // The clock change repeats the hour from 01:00. The comparison starts before it, or at either 01:20.
+    for after in ["04:00", "05:20", "06:20"] {
+        for cron in ["0 */15 0-3 * 11 *", "0 */15 * 1 11 *"] {
+            let found = compared(cron, "America/New_York", &format!("2026-11-01T{after}:00Z"));
+            assert!(found.complete && found.total == 0, "{cron}: {found:?}");
+        }
+    }
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn a_rule_is_compared_with_the_cron_crate_without_a_server() {
         &[&words[..], &["-o", "json"]].concat(),
     );
     let found: serde_json::Value = serde_json::from_str(&out).unwrap();
-    assert_eq!(found["total"], 1);
+    assert_eq!(found["total"], 2);
     assert_eq!(found["differences"][0]["reason"], "lost_time");
     let without_cron = ["preview", "--every", "1m", "--compare", "rust-cron"];
     assert_eq!(punctual("http://127.0.0.1:1", &without_cron).0, 2);
