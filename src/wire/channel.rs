@@ -62,6 +62,7 @@ pub struct Channel {
     pub revision: Option<String>,
     /// Set by the server.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(read_only)]
     pub status: Option<ChannelStatus>,
 }
 

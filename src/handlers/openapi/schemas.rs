@@ -129,6 +129,8 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
         ],
     ),
     ("ParentResult", &["expired", "kind", "result_types"]),
+    // Responses always have these, but they are optional in the released libraries' types.
+    ("Paused", &["reason", "until"]),
     ("Plan", &["outcome", "schedule_warnings"]),
     (
         "Token",
@@ -197,9 +199,9 @@ pub(super) fn patch_of(name: &str) -> String {
 /// Rewrites the derived schemas so that they are accurate and client generators can read them. The module documentation
 /// lists the rules.
 pub(super) fn normalize(schemas: &mut Map<String, Value>, uses: &SchemaUsage) {
-    for (name, schema) in schemas.iter_mut() {
+    for schema in schemas.values_mut() {
         walk(schema, &mut unwrap_single_member);
-        mark_status(name, schema);
+        walk(schema, &mut put_null_first);
     }
     fields::fill(schemas);
     for name in &uses.patched {
@@ -294,15 +296,10 @@ fn unwrap_single_member(schema: &mut Map<String, Value>) {
     }
 }
 
-/// Marks an object's `status` as read-only; the server ignores it in requests. The derive macro drops `read_only` on
-/// fields that reference another type.
-fn mark_status(name: &str, schema: &mut Value) {
-    let status = format!("{PREFIX}{name}Status");
-    if let Some(Value::Object(field)) = schema.pointer_mut("/properties/status") {
-        let choice = field.get("oneOf").and_then(Value::as_array);
-        if choice.is_some_and(|members| members.iter().any(|m| m["$ref"] == status.as_str())) {
-            field.insert("readOnly".to_owned(), true.into());
-        }
+/// Lists `null` as the first alternative. Some generators name types after their position, so the order must not change.
+fn put_null_first(schema: &mut Map<String, Value>) {
+    if let Some(Value::Array(members)) = schema.get_mut("oneOf") {
+        members.sort_by_key(|member| member["type"] != "null");
     }
 }
 

@@ -209,7 +209,12 @@ async fn requests_forbid_unknown_fields_and_response_fields_are_required() {
     }
     assert!(required("Execution").contains(&"state".to_owned()));
     assert!(!required("Execution").contains(&"payload".to_owned()));
-    assert_eq!(schema("Schedule")["properties"]["status"]["readOnly"], true);
+    assert_eq!(required("Paused"), ["by", "since"]);
+    for name in ["Channel", "Queue", "Schedule", "Tenant"] {
+        let status = &schema(name)["properties"]["status"];
+        assert_eq!(status["readOnly"], true, "{name}");
+        assert_eq!(status["oneOf"][0], json!({"type": "null"}), "{name}");
+    }
 }
 
 #[tokio::test]
