@@ -22,7 +22,7 @@ use crate::{
     RaftDependencies, RaftNode, RaftSettings, StandIn,
 };
 use punctual_base::fault::Fault;
-use punctual_base::rt::{AbortOnDrop, Runtime, SystemClock, TokioRuntime};
+use punctual_base::rt::{Runtime, SystemClock, TaskHandle, TokioRuntime};
 use punctual_state::state_machine::ReplicatedStateMachine;
 use punctual_store::MemStore;
 use punctual_store::log::LogStore;
@@ -51,7 +51,7 @@ pub(super) struct RunningNode {
     pub(super) handler: Arc<dyn PeerHandler>,
     /// The faults passed to the node's stop hook.
     stops: Arc<Mutex<Vec<Fault>>>,
-    _listener: AbortOnDrop,
+    listener: TaskHandle,
 }
 
 /// A node's storage, which survives when the node is killed.
@@ -224,7 +224,7 @@ impl LoopbackCluster {
             machine,
             handler,
             stops,
-            _listener: AbortOnDrop::from(listen(socket, parts)),
+            listener: listen(socket, parts),
         };
         self.running.insert(id, running);
         Ok(())
@@ -234,6 +234,9 @@ impl LoopbackCluster {
     pub(super) async fn kill(&mut self, id: u64) {
         if let Some(running) = self.running.remove(&id) {
             running.node.shutdown().await;
+            // Until its listener has ended, the node still responds to polls, and so counts as alive.
+            running.listener.abort();
+            running.listener.ended().await;
         }
         if let Some(machines) = self.storage.get_mut(&id) {
             machines.disk.crash(usize::MAX, 0);
