@@ -39,7 +39,7 @@ SINGLES, BATCHES, BATCH = 100, 5, 100
 #: its startup work.
 STARTUP_STEPS = 12
 #: Rust allocates with mimalloc, and RocksDB with the C library.
-ALLOCATOR = re.compile(r"mi_(malloc|zalloc|realloc)_aligned|malloc|calloc|realloc")
+ALLOCATOR = re.compile(r"mi_(malloc|zalloc|realloc)(_aligned)?|mi_w[mz]alloc_small|malloc|calloc|realloc")
 
 #: By workload, each count per job.
 Counts = dict[str, dict[str, float]]
