@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
 import { runInNewContext } from "node:vm";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { App, Client, registerType } from "punctual";
 import { makeJob, mockApp } from "punctual/testing";
 import { z } from "zod";
@@ -63,7 +63,7 @@ const prepared = async (args, options) => decode(encode(await new App().task("t"
 
 test("generated arguments arrive intact, also through a schema and through middleware", () =>
   fc.assert(
-    fc.asyncProperty(records, async (args) => {
+    fc.property(records, async (args) => {
       assert.deepEqual(await received(args), args);
       assert.deepEqual(await received(args, { schema: z.any() }), args);
       assert.deepEqual(await received(args, {}, new App().use({ enqueue: (_, next) => next() })), args);
@@ -73,7 +73,7 @@ test("generated arguments arrive intact, also through a schema and through middl
 
 test("generated results arrive intact", () =>
   fc.assert(
-    fc.asyncProperty(values, async (result) => {
+    fc.property(values, async (result) => {
       const app = new App();
       mockApp(app);
       const job = await app.task("t", () => result).enqueue();
@@ -302,7 +302,8 @@ test("against a real node", async (t) => {
       assert.deepEqual(await job.result(), args);
       assert.deepEqual(await (await child.enqueue({}, { after: [job] })).result(), args);
     };
-    await Promise.all(fc.sample(records, { seed: SEED, numRuns: 60 }).map(check));
+    const samples = await fc.sample(records, { seed: SEED, numRuns: 60 });
+    await Promise.all(samples.map(check));
   });
 
   await t.test("invalid arguments are retried on request, so that a newer worker can take them", async (t) => {
