@@ -37,7 +37,7 @@ test("under next start, a stop lets jobs finish, and error classes survive the b
   writeFileSync(join(cwd, "tasks.js"), TASKS);
   const next = (args, env) =>
     start(t, process.execPath, ["node_modules/next/dist/bin/next", ...args], { NEXT_TELEMETRY_DISABLED: "1", PUNCTUAL_SERVER: url, ...env }, cwd);
-  const build = next(["build", "--no-lint"]);
+  const build = next(["build"]);
   assert.equal(await build.exited, 0, build.output);
 
   const post = (body) =>
