@@ -154,7 +154,7 @@ def cleanup(team: Team) -> None:
 
 
 def failures(team: Team) -> None:
-    """Kubernetes retries the pods. A failure has Kubernetes' reason, and the output of every start."""
+    """Checks that a failed execution's error gives Kubernetes' reason, and that its log has the output of every retry."""
     missing = cronjob("image", "true")
     missing["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"][0]["image"] = "localhost/missing:1"
     team.migrate(

@@ -52,7 +52,8 @@ KUBELET = {
     "evictionHard": {"memory.available": "1Mi"},
     "imageGCHighThresholdPercent": 100,
 }
-# The cache and its duration are those of kubeadm's clusters, where a restarted pod's name resolves late.
+# DNS responses are cached for 30 seconds, as in kubeadm's clusters. So a restarted pod's name can resolve to its old
+# address for that long, as it would in production.
 COREDNS = (
     f".:53 {{\n bind {NODE_IP}\n kubernetes cluster.local {{\n kubeconfig kubeconfig test\n ttl 30\n }}\n cache 30\n}}\n"
 )

@@ -1,8 +1,8 @@
-"""Runs a company's jobs for 400 days of the manual clock, with no operator.
+"""Simulates 400 days of a company's jobs, with no operator, by advancing the node's clock.
 
-Every week, a job that has always worked breaks, and the channel must hear of it as promptly as on the first day. Once
-retention has set in, resources must grow only with what the manual promises to keep. Needs Linux, and the server in
-$PUNCTUAL_BIN.
+Every week, the test breaks a working job. Its alert must arrive as promptly as on the first day. Once the oldest data
+has begun to expire, resource use may grow only with objects that are kept for ever, such as queues and tenants. Needs
+Linux, and the server in $PUNCTUAL_BIN.
 """
 
 import argparse
