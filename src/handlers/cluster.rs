@@ -407,21 +407,27 @@ async fn remove_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(Reply::empty())
 }
 
+/// The member id of the only voter whose `node_id` is `name`. The two differ once a node has been replaced or repaired.
+fn voter_named(status: &ConsensusStatus, name: u64) -> Option<u64> {
+    let voters = status.members.voters.keys().copied();
+    let mut named = voters.filter(|id| punctual_raft::configured_id(*id) == name);
+    named.next().filter(|_| named.next().is_none())
+}
+
 async fn transfer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::TransferLeadership = call.body_or_default()?;
     let status = api.consensus.status();
-    if let Some(to) = body.to
+    let to = body.to.map(|to| voter_named(&status, to).unwrap_or(to));
+    if let Some(to) = to
         && !status.members.voters.contains_key(&to)
     {
-        // List the valid ids in the error. The user may not know them, because a node that was replaced or repaired has
-        // a new id that differs from its `node_id` setting.
         let ids: Vec<_> = status.members.voters.keys().map(u64::to_string).collect();
         let why = format!("node {to} is not a voter; use one of {}", ids.join(", "));
         let mut issues = ValidationErrors::default();
         issues.add_at("/to".into(), "invalid", why);
         issues.finish()?;
     }
-    let transferred = call.dry_run.is_none() && transfer_once(&api, &call, body.to).await?;
+    let transferred = call.dry_run.is_none() && transfer_once(&api, &call, to).await?;
     let answer = wire::Transferred {
         transferred,
         leader: api.consensus.latest_leader(),

@@ -152,7 +152,7 @@ pub struct AddMember {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TransferLeadership {
-    /// Id of the voter that should become the leader. With `null`, the most up-to-date voter is chosen.
+    /// Member id or `node_id` of the new leader. With `null`, the most up-to-date voter is chosen.
     pub to: Option<u64>,
 }
 

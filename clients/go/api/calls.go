@@ -5959,7 +5959,7 @@ type Totals struct {
 
 // TransferLeadership: Request body of `:transfer-leadership`.
 type TransferLeadership struct {
-	// Id of the voter that should become the leader. With `null`, the most up-to-date voter is chosen.
+	// Member id or `node_id` of the new leader. With `null`, the most up-to-date voter is chosen.
 	To *int64 `json:"to,omitempty"`
 }
 

@@ -4815,7 +4815,7 @@ export interface Totals {
 
 /** Request body of `:transfer-leadership`. */
 export interface TransferLeadership {
-  /** Id of the voter that should become the leader. With `null`, the most up-to-date voter is chosen. */
+  /** Member id or `node_id` of the new leader. With `null`, the most up-to-date voter is chosen. */
   to?: number | null;
 }
 

@@ -109,7 +109,8 @@ pub(crate) async fn run(
                 None => output.line("no node is the leader"),
             });
             let done = &answer.value;
-            if let Some(node) = to.filter(|_| !done.transferred && done.leader != to) {
+            let is_leader = done.leader == to || done.leader.map(configured_id) == to;
+            if let Some(node) = to.filter(|_| !done.transferred && !is_leader) {
                 return Err(Failure::other(format!(
                     "node {node} did not take over; check with `punctual cluster status` that it is reachable"
                 )));

@@ -395,6 +395,17 @@ async fn the_cluster_shows_its_members_and_changes_them() {
     assert_eq!(nobody.pointer(), "/to");
     let error = nobody.body.to_string();
     assert!(error.contains("use one of 100, 101"), "{error}");
+    // A replaced node's member id ends in its `node_id`. The short id works unless it is ambiguous.
+    for (voters, code) in [
+        ([100, 10_000_009], 200),
+        ([9, 10_000_009], 200),
+        ([20_000_009, 10_000_009], 422),
+    ] {
+        node.consensus.status.lock().members.voters = voters.map(|id| (id, address())).into();
+        node.ask("POST", "/v1/cluster:transfer-leadership", r#"{"to":9}"#)
+            .await
+            .must(code);
+    }
     node.ask("POST", "/v1/cluster:snapshot", "").await.must(204);
     let paused = node
         .ask("POST", "/v1/cluster:pause", r#"{"reason":"move"}"#)

@@ -4788,7 +4788,7 @@ class TransferLeadership(TypedDict):
     """Request body of `:transfer-leadership`."""
 
     to: NotRequired[int | None]
-    """Id of the voter that should become the leader. With `null`, the most up-to-date voter is chosen."""
+    """Member id or `node_id` of the new leader. With `null`, the most up-to-date voter is chosen."""
 
 
 class Transferred(TypedDict):
