@@ -53,6 +53,14 @@ async fn losing_every_disk_in_turn_loses_no_write() {
         if node == last {
             let (name, url) = (cluster.id(node).to_string(), cluster.url(leader));
             wait_for_log(&cluster, node, &format!("punctual cluster replace {name}")).await;
+            let is_shown = || async {
+                let (_, status, _) = Cluster::run(&["--server", &url, "status"]).ok()?;
+                let text = format!("Node {name} is being replaced");
+                status.contains(&text).then_some(())
+            };
+            wait::until("the replacement in status", TIMEOUT, is_shown)
+                .await
+                .expect("shown");
             let replaced = || async {
                 let (code, ..) =
                     Cluster::run(&["--server", &url, "cluster", "replace", &name]).ok()?;
@@ -63,6 +71,18 @@ async fn losing_every_disk_in_turn_loses_no_write() {
                 .expect("replaced");
         }
         wait_for_log(&cluster, node, "this node is now a voter").await;
+    }
+    // A script can still name a node by its `node_id`, also if that node is the leader already.
+    let (name, url) = (cluster.id(last).to_string(), cluster.url(last));
+    for _ in 0..2 {
+        let transferred = || async {
+            let (code, out, _) =
+                Cluster::run(&["--server", &url, "cluster", "transfer", "--to", &name]).ok()?;
+            (code == 0 && out.contains(&format!("000{name} is the leader"))).then_some(())
+        };
+        wait::until("a transfer", TIMEOUT, transferred)
+            .await
+            .expect("transferred");
     }
     // Two of the replacement nodes form a majority, even after a restart.
     cluster.kill(0);

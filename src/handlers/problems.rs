@@ -79,6 +79,7 @@ fn cluster_facts(api: &Api) -> ClusterFacts {
         let fault = cluster::fault_of(api, &status, member.node);
         nodes.push(NodeFacts {
             id: member.node,
+            is_learner: !member.voter,
             fault,
             is_damaged: is_damaged(member.node),
             missing_entries: status

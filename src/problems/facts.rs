@@ -94,6 +94,7 @@ pub enum MissingBackup {
 #[derive(Debug, Default)]
 pub struct NodeFacts {
     pub id: u64,
+    pub is_learner: bool,
     pub fault: Option<MemberFault>,
     pub is_damaged: bool,
     pub missing_entries: u64,

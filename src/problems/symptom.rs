@@ -154,6 +154,8 @@ pub enum SystemSymptom {
         bundled: String,
     },
     NodeFault(u64, MemberFault),
+    /// The voter with this `node_id` is silent, and a new node with the same `node_id` is joining in its place.
+    NodeBeingReplaced(u64),
     NodeBehind {
         node: u64,
         entries: u64,

@@ -208,6 +208,30 @@ fn a_log_that_stands_still_for_a_minute_is_a_problem() {
 }
 
 #[test]
+fn a_silent_voter_is_being_replaced_only_while_a_learner_with_its_node_id_responds() {
+    let silent = Some(MemberFault::Silent);
+    for (id, is_learner, fault, expected) in [
+        (10_000_002, true, None, "Node 2 is being replaced"),
+        (10_000_002, true, silent, "Node 2 is not responding"),
+        (10_000_002, false, None, "Node 2 is not responding"),
+        (10_000_004, true, None, "Node 2 is not responding"),
+    ] {
+        let mut facts = cluster(|_, it| it.fault = Some(MemberFault::Silent));
+        facts.cluster.as_mut().unwrap().nodes.push(NodeFacts {
+            id,
+            is_learner,
+            fault,
+            ..NodeFacts::default()
+        });
+        let found = Finder::new(&empty_store(), &Admin, NOW, JobFacts::default()).all(&facts);
+        let mut found = merged(found.unwrap()).into_iter().map(|it| it.shown);
+        let away = found.find(|it| it.id == problem_id("0 Cluster 2 away"));
+        let detail = away.unwrap().detail;
+        assert!(detail.starts_with(expected), "{detail}");
+    }
+}
+
+#[test]
 fn the_other_subjects_keep_their_ids() {
     let tenant = TenantNo(7);
     for (subject, key) in [

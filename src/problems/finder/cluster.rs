@@ -13,7 +13,7 @@ use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 use punctual_budget::Part;
 use punctual_model::problem::ProblemCause;
-use punctual_raft::configured_id;
+use punctual_raft::{MemberFault, configured_id};
 use punctual_state::quotas::check_queue_memory;
 use punctual_wire::Concern;
 
@@ -66,7 +66,7 @@ impl Finder<'_> {
             );
         }
         for node in &facts.nodes {
-            self.node(node);
+            self.node(node, &facts.nodes);
         }
         // Visit each configured `node_id` once. While a node is being replaced, two Raft members share its `node_id`.
         for name in BTreeSet::from_iter(facts.nodes.iter().map(|it| configured_id(it.id))) {
@@ -152,7 +152,7 @@ impl Finder<'_> {
         }
     }
 
-    fn node(&mut self, facts: &NodeFacts) {
+    fn node(&mut self, facts: &NodeFacts, members: &[NodeFacts]) {
         let (node, entries) = (facts.id, facts.missing_entries);
         let warnings = facts.warnings.iter();
         for (cause, text) in warnings.filter(|it| it.0 != ProblemCause::OtherCopy) {
@@ -163,11 +163,17 @@ impl Finder<'_> {
         let position = format!("log of {node} at {:?}", facts.replicated_index);
         let stands_still = entries > 0 && !self.is_recent((NO_TENANT, position), LASTING);
         if let Some(fault) = facts.fault {
-            self.add_of_cluster(
-                Some(node),
-                ProblemCause::Away,
-                SystemSymptom::NodeFault(node, fault),
-            );
+            let name = configured_id(node);
+            let is_replacement = |it: &NodeFacts| {
+                it.is_learner && it.fault.is_none() && configured_id(it.id) == name
+            };
+            // An operator who was told that the node is silent might restart it, and so interrupt its copying.
+            let symptom = if fault == MemberFault::Silent && members.iter().any(is_replacement) {
+                SystemSymptom::NodeBeingReplaced(name)
+            } else {
+                SystemSymptom::NodeFault(node, fault)
+            };
+            self.add_of_cluster(Some(node), ProblemCause::Away, symptom);
         } else if entries >= BEHIND {
             self.add_of_cluster(
                 Some(node),

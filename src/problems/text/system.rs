@@ -64,6 +64,9 @@ pub(super) fn describe(symptom: &SystemSymptom) -> String {
         S::NodeFault(node, MemberFault::CannotConnect) => {
             format!("Node {node} cannot connect to the leader, so it cannot serve requests")
         }
+        S::NodeBeingReplaced(node) => format!(
+            "Node {node} is being replaced. Leave the new node running: it votes once it has copied the cluster's data. With auto_replace = false, also run `punctual cluster replace {node}`"
+        ),
         S::NodeBehind { node, entries } => format!("Node {node} is {entries} log entries behind"),
         S::NodeLogStandsStill { node, entries } => format!(
             "Node {node} responds, but has stored no log entry for over a minute and is {entries} behind. Unless it is receiving a snapshot, check its disk and its link to the leader"
