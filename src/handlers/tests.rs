@@ -39,6 +39,7 @@ mod job_groups;
 mod job_selection;
 mod label_index;
 mod large_values;
+mod leader_transfer;
 mod lease_lifecycle;
 mod limits_and_fairness;
 mod list_views;

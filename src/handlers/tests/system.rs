@@ -383,29 +383,6 @@ async fn the_cluster_shows_its_members_and_changes_them() {
         .await
         .must(200);
     assert_eq!(moved.body["transferred"], true);
-    let address = || punctual_raft::NodeAddress {
-        peer: String::new(),
-        api: String::new(),
-    };
-    node.consensus.status.lock().members.voters = [100, 101].map(|id| (id, address())).into();
-    let nobody = node
-        .ask("POST", "/v1/cluster:transfer-leadership", r#"{"to":9}"#)
-        .await
-        .must(422);
-    assert_eq!(nobody.pointer(), "/to");
-    let error = nobody.body.to_string();
-    assert!(error.contains("use one of 100, 101"), "{error}");
-    // A replaced node's member id ends in its `node_id`. The short id works unless it is ambiguous.
-    for (voters, code) in [
-        ([100, 10_000_009], 200),
-        ([9, 10_000_009], 200),
-        ([20_000_009, 10_000_009], 422),
-    ] {
-        node.consensus.status.lock().members.voters = voters.map(|id| (id, address())).into();
-        node.ask("POST", "/v1/cluster:transfer-leadership", r#"{"to":9}"#)
-            .await
-            .must(code);
-    }
     node.ask("POST", "/v1/cluster:snapshot", "").await.must(204);
     let paused = node
         .ask("POST", "/v1/cluster:pause", r#"{"reason":"move"}"#)
