@@ -40,22 +40,34 @@ type Problems<'a> = BTreeMap<&'a str, &'a FoundProblem>;
 /// seen.
 type Flapping = BTreeMap<(TenantNo, String), Timestamp>;
 
+/// The progress of the job that delivers a message. All fields are read at the same moment, because the job can fail
+/// while the leader searches for problems. The channel's data in [`Follower`] is from before that search.
+#[derive(Clone, Copy, Default)]
+struct Delivery {
+    /// `None` if the job has finished.
+    state: Option<ExecutionState>,
+    /// Whether the job has finished without success.
+    is_undelivered: bool,
+    is_channel_failing: bool,
+}
+
 /// The stored state that the alert rules read on demand: deliveries, muted schedules and job logs.
 trait Rows {
-    /// The state of the job that delivers a message, or `None` if that job has finished.
-    fn delivery(&self, tenant: TenantNo, id: &ExecutionId)
-    -> Result<Option<ExecutionState>, Fault>;
+    fn delivery(&self, channel: &Follower, id: &ExecutionId) -> Result<Delivery, Fault>;
     fn muted_until(&self, tenant: TenantNo, id: &ScheduleId) -> Result<Option<Timestamp>, Fault>;
     fn log_tail(&self, tenant: TenantNo, job: &ExecutionId, lines: usize) -> Option<String>;
 }
 
 impl Rows for Replica {
-    fn delivery(
-        &self,
-        tenant: TenantNo,
-        id: &ExecutionId,
-    ) -> Result<Option<ExecutionState>, Fault> {
-        self.read().open_state(tenant, id)
+    fn delivery(&self, channel: &Follower, id: &ExecutionId) -> Result<Delivery, Fault> {
+        let reader = self.read();
+        let current = reader.channels.get(&(channel.tenant, channel.id.clone()));
+        let mut alerts = current.into_iter().flat_map(|it| it.alerts.values());
+        Ok(Delivery {
+            state: reader.open_state(channel.tenant, id)?,
+            is_undelivered: alerts.any(|it| it.delivery == *id && it.is_undelivered),
+            is_channel_failing: current.is_some_and(|it| it.failure.is_some()),
+        })
     }
 
     fn muted_until(&self, tenant: TenantNo, id: &ScheduleId) -> Result<Option<Timestamp>, Fault> {

@@ -100,7 +100,7 @@ impl Review<'_> {
             Some(it) => {
                 self.now.since(it.sent_at) >= NEWS_EVERY
                     && !it.is_undelivered
-                    && self.rows.delivery(channel.tenant, &it.delivery)?.is_none()
+                    && self.has_arrived(it)?
             }
         };
         if is_due

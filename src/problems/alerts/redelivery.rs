@@ -19,8 +19,13 @@ impl Review<'_> {
         if self.channel.is_failing || !self.has_retries() {
             return Ok(false);
         }
-        let state = self.rows.delivery(self.channel.tenant, &alert.delivery)?;
-        Ok(state == Some(ExecutionState::BackingOff))
+        let delivery = self.rows.delivery(self.channel, &alert.delivery)?;
+        Ok(delivery.state == Some(ExecutionState::BackingOff) && !delivery.is_channel_failing)
+    }
+
+    pub(super) fn has_arrived(&self, alert: &OpenAlert) -> Result<bool, Fault> {
+        let delivery = self.rows.delivery(self.channel, &alert.delivery)?;
+        Ok(delivery.state.is_none() && !delivery.is_undelivered)
     }
 
     /// Whether the alert needs a new delivery, because the latest one was cancelled, has expired or has given up.

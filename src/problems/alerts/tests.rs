@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::followers::Follower;
-use super::{Flapping, Growths, Review, Rows};
+use super::{Delivery, Flapping, Growths, Review, Rows};
 use crate::case::Case;
 use crate::finder::concern;
 use crate::found::Counted;
@@ -29,12 +29,12 @@ type Sent = &'static [&'static str];
 
 #[derive(Default)]
 struct Store {
-    delivery: Option<ExecutionState>,
+    delivery: Delivery,
     muted_until: Option<Timestamp>,
 }
 
 impl Rows for Store {
-    fn delivery(&self, _: TenantNo, _: &ExecutionId) -> Result<Option<ExecutionState>, Fault> {
+    fn delivery(&self, _: &Follower, _: &ExecutionId) -> Result<Delivery, Fault> {
         Ok(self.delivery)
     }
 
@@ -324,12 +324,26 @@ fn an_alert_that_has_not_arrived_is_retried_or_sent_again() {
     for (delivery, is_undelivered, is_failing, minutes, sent) in cases {
         let (mut channel, all) = (Channel::new(9, &[]), [failed("s", 1, "boom")]);
         channel.round(0, &all);
-        (channel.store.delivery, channel.follower.is_failing) = (delivery, is_failing);
+        (channel.store.delivery.state, channel.follower.is_failing) = (delivery, is_failing);
         for alert in channel.follower.alerts.values_mut() {
             alert.is_undelivered = is_undelivered;
         }
         assert_eq!(channel.causes(minutes, &all), sent);
     }
+}
+
+#[test]
+fn a_delivery_that_fails_during_the_search_is_neither_retried_early_nor_replaced() {
+    let (mut channel, all) = (Channel::new(9, &[]), [failed("s", 1, "boom")]);
+    channel.round(0, &all);
+    channel.store.delivery.state = Some(ExecutionState::BackingOff);
+    channel.store.delivery.is_channel_failing = true;
+    assert_eq!(channel.round(1, &all), NONE);
+
+    let (mut channel, mut all) = Channel::full();
+    all.push(failed("backup", 1, "stale"));
+    channel.store.delivery.is_undelivered = true;
+    assert_eq!(channel.round(5, &all), NONE);
 }
 
 #[test]
@@ -368,9 +382,9 @@ fn the_rest_of_a_flood_does_not_delay_a_different_failure() {
 fn news_waits_for_an_earlier_message_and_repeats_a_lost_one() {
     let (mut channel, mut all) = Channel::full();
     all.push(failed("backup", 1, "full"));
-    channel.store.delivery = Some(ExecutionState::Ready);
+    channel.store.delivery.state = Some(ExecutionState::Ready);
     assert_eq!(channel.round(60, &all), NONE);
-    channel.store.delivery = None;
+    channel.store.delivery.state = None;
     channel
         .follower
         .bulletins
