@@ -53,6 +53,8 @@ pub struct FakeConsensus {
     pub barriers: AtomicU64,
     /// The number of membership changes, leadership transfers and snapshots requested.
     pub changes: AtomicU64,
+    /// The target of the latest leadership transfer.
+    pub transferred_to: Mutex<Option<u64>>,
     /// The node that this node cannot connect to.
     pub unreachable: Mutex<Option<u64>>,
 }
@@ -115,7 +117,8 @@ impl Consensus for FakeConsensus {
         futures::future::ready(if id == 1 { refused() } else { Ok(()) }).boxed()
     }
 
-    fn transfer_leader(&self, _: Option<u64>) -> BoxFuture<'static, bool> {
+    fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'static, bool> {
+        *self.transferred_to.lock() = to;
         self.changes.fetch_add(1, Ordering::SeqCst);
         futures::future::ready(true).boxed()
     }

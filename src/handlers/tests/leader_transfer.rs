@@ -18,14 +18,15 @@ async fn the_new_leader_is_a_voter_named_by_member_id_or_node_id() {
     let error = nobody.body.to_string();
     assert!(error.contains("use one of 100, 101"), "{error}");
     // A replaced node's member id ends in its `node_id`. The short id works unless it is ambiguous.
-    for (voters, code) in [
-        ([100, 10_000_009], 200),
-        ([9, 10_000_009], 200),
-        ([20_000_009, 10_000_009], 422),
+    for (voters, code, target) in [
+        ([100, 10_000_009], 200, Some(10_000_009)),
+        ([9, 10_000_009], 200, Some(9)),
+        ([20_000_009, 10_000_009], 422, None),
     ] {
         node.consensus.status.lock().members.voters = voters.map(|id| (id, address())).into();
         node.ask("POST", "/v1/cluster:transfer-leadership", r#"{"to":9}"#)
             .await
             .must(code);
+        assert_eq!(node.consensus.transferred_to.lock().take(), target);
     }
 }
