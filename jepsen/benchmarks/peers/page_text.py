@@ -235,7 +235,7 @@ def describe_setup(builds: dict[str, Result]) -> str:
     """States the machine and the build once. It names only the tables that were measured in another way."""
     sentences = []
     for template, field in [
-        ("Measured with {build}, on {machine}.", "build"),
+        ("The figures were measured with {build}, on {machine}.", "build"),
         ("The due schedules had {days}-day histories.", "days"),
     ]:
         headings: dict[str, list[str]] = {}
@@ -243,7 +243,9 @@ def describe_setup(builds: dict[str, Result]) -> str:
             if field in builds.get(name, {}):
                 headings.setdefault(template.format(**builds[name]), []).append(f'"{one.heading}"')
         usual, *others = headings
-        sentences += [usual, *(f"For {', '.join(headings[other])}: {other}" for other in others)]
+        sentences.append(usual)
+        for other in others:
+            sentences.append(f"Under {' and '.join(headings[other])}, {other[0].lower()}{other[1:]}")
     return textwrap.fill(" ".join(sentences), 120)
 
 

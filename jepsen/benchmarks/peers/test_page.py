@@ -89,7 +89,7 @@ class PageTest(unittest.TestCase):
 
         page_text.write(self.directory, results, ["failover"], {"build": "another build", "machine": "64 cores"})
         words = " ".join((self.directory / page_text.PAGE).read_text().split())
-        self.assertIn('For "Leader election": Measured with another build, on 64 cores.', words)
+        self.assertIn('Under "Leader election", the figures were measured with another build, on 64 cores.', words)
         self.assertEqual((self.directory / page_text.README).read_text(), before[page_text.README])
 
     def test_the_readme_names_the_cores_that_were_measured(self) -> None:
