@@ -53,7 +53,7 @@ pub(crate) enum BatchCommand {
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
-    /// Run a batch's failed jobs again. A follow-up that has already run does not run again.
+    /// Run a batch's failed jobs again. A follow-up that has already run is repeated only if a job fails again.
     Retry {
         /// Batch id.
         batch: String,
