@@ -4,11 +4,11 @@
 //! | Reason | As the leader | As a follower |
 //! |---|---|---|
 //! | Hung disk | Stops its heartbeats ([`super::step_down`]) | Starts no election |
-//! | Clock | The `leader` crate hands over | |
+//! | Its clock disagrees with a majority | Hands over; the `leader` crate does this | Its elections are not delayed here |
 //! | Low space | Hands over to a fit voter, if a majority has space | Lets fit voters start an election first |
 //! | No space | As for low space | As for low space, and is sent no entries while the others are a majority |
-//! | Damaged state | Hands over to a fit voter | Lets fit voters start an election first |
-//! | No state | Hands over to any voter that has a state | Lets fit voters start an election first |
+//! | Damaged database | Hands over to a fit voter | Lets fit voters start an election first |
+//! | No database (runs only to vote) | Hands over, even to a voter with a damaged one | As for a damaged database |
 //!
 //! An unfit node still leads if nobody else can, for example because it has the longest log. Once a second, an unfit
 //! node tells the others why it is unfit. A node whose release is too old to send these messages counts as fit.

@@ -47,8 +47,11 @@ impl Marker {
     }
 }
 
-/// Starts an attempt at a write, and returns its epoch and marker file. Waits for other processes until `limit` at
-/// most. `known` is the last epoch that this process has seen.
+/// Registers an attempt at a write before it is sent. Returns the epoch to send, and a marker file that shows other
+/// processes that the write is in flight. `known` is the last epoch that this process has seen.
+///
+/// If other processes must first resend rejected writes, this waits for them, but not beyond `limit`. It fails with
+/// `WouldBlock` if another process keeps the file `epoch` locked for too long.
 pub(super) async fn begin(
     find: &FindDirectory,
     known: &Epoch,

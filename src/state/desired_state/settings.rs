@@ -38,7 +38,7 @@ impl Setting {
         }
     }
 
-    /// The settings that a canonical `spec` manages.
+    /// Returns the optional settings whose fields appear in `spec`, a manifest's JSON. The manifest manages only those.
     #[must_use]
     pub fn managed_by(kind: ResourceKind, spec: &str) -> Vec<Self> {
         let mut settings = Self::of(kind).to_vec();
