@@ -224,7 +224,7 @@ impl BuiltInHttpWorker {
         };
         let ((shutdown, drain), (load, mut changes)) =
             (worker::shutdown(), watch::channel(Load::default()));
-        let calls = LeaderAwareClient::new(&self.api, load.clone())?;
+        let calls = LeaderAwareClient::new(&self.api, slots, load.clone())?;
         let (working, stop) = (
             work(settings, calls, Arc::clone(&self.making), drain),
             shutdown.clone(),
@@ -351,15 +351,18 @@ async fn work(
 struct LeaderAwareClient {
     client: Client,
     consensus: Arc<dyn Consensus>,
+    /// Sent with each claim, because the leader calculates each tenant's share from it.
+    slots: u32,
     load: watch::Sender<Load>,
 }
 
 impl LeaderAwareClient {
-    fn new(api: &Arc<Api>, load: watch::Sender<Load>) -> Result<Self, Error> {
+    fn new(api: &Arc<Api>, slots: u32, load: watch::Sender<Load>) -> Result<Self, Error> {
         let transport = Arc::new(InProcessTransport(Arc::clone(api)));
         Ok(Self {
             client: Client::with_transport(IN_PROCESS_URL.parse()?, transport, Options::default()),
             consensus: Arc::clone(&api.consensus),
+            slots,
             load,
         })
     }
@@ -378,7 +381,8 @@ impl LeaseCalls for LeaderAwareClient {
         Box::pin(async move { Ok(self.claim_v1(claim.into()).await?.into()) })
     }
 
-    fn claim_v1(&self, claim: v1::Claim) -> BoxFuture<'_, Result<v1::ClaimResult, Error>> {
+    fn claim_v1(&self, mut claim: v1::Claim) -> BoxFuture<'_, Result<v1::ClaimResult, Error>> {
+        claim.slots = Some(self.slots);
         Box::pin(async move {
             if self.load.borrow().is_retired {
                 tokio::time::sleep(PAUSE).await;

@@ -157,7 +157,8 @@ impl ClaimServer {
     }
 
     /// Returns the total slots of a worker that shares them among tenants: those in use plus those that the claim asks
-    /// to fill.
+    /// to fill. That sum counts a slot twice if its job has ended but the report is still on its way. So the claim's
+    /// field `slots` limits the result.
     fn shared_slots(&self, term: &TermContext, new: &NewClaim) -> Option<u64> {
         let claim = Some(&new.claim).filter(|claim| claim.shares_slots)?;
         let memory = term.shared.replica.memory();
@@ -166,7 +167,8 @@ impl ClaimServer {
             .get(&claim.worker)
             .map_or(0, BTreeSet::len);
         let used = held.saturating_sub(new.ended_leases.len());
-        Some(width::to_u64(used) + u64::from(claim.max))
+        let sum = width::to_u64(used) + u64::from(claim.max);
+        Some(sum.min(claim.slots.map_or(sum, u64::from)))
     }
 
     /// Informs [`Admission`] of the leases that a new claim reports as ended.

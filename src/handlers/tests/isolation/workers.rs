@@ -197,6 +197,23 @@ async fn slow_http_jobs_of_one_tenant_leave_slots_for_others() {
 }
 
 #[tokio::test]
+async fn http_jobs_whose_reports_are_delayed_do_not_raise_a_tenants_share() {
+    let (node, root) = guarded().await;
+    let items = vec![json!({"http": {"url": "https://example.com/"}}); 30];
+    let path = "/v1/tenants/a-1/executions:batch";
+    post(&node, &root, path, json!({"items": items}))
+        .await
+        .must(200);
+    // The second claim offers all slots again, as a worker does once its first jobs have ended.
+    for (free, granted) in [(10, 9), (20, 9)] {
+        let labels = json!({"runs": "http-calls"});
+        let body = json!({"worker_id": "w", "queues": ["*"], "labels": labels, "max": free, "slots": 20, "wait_ms": 0});
+        let claimed = post(&node, &root, "/v1/leases:claim", body).await;
+        assert_eq!(tenants(&claimed.must(200).body).len(), granted);
+    }
+}
+
+#[tokio::test]
 async fn a_tenant_sees_only_its_own_part_of_shared_workers_and_queues() {
     let (node, root) = guarded().await;
     let a = tenant_token(&node, &root, "a-1").await;
