@@ -58,6 +58,10 @@ def deploy(site, url, pool, stop):
     once, late = site.blocked(), site.blocked("late_block")
     until(lambda: len(site.app.control.inspect(["w0@test"], timeout=PATIENCE).active()["w0@test"]) == 2)
     results = {"once": once, "late": late, "waiting": site.send("late_echo"), "delayed": site.send("late_echo", countdown=5)}
+    if url.startswith("redis") and stop is killed:
+        # Redis loses a task if its worker is killed after fetching it, but before recording it as unacknowledged.
+        sent = [results["waiting"].id, results["delayed"].id]
+        until(lambda: all(task in str(site.redis.hvals(f"{site.tenant}unacked")) for task in sent))
     stop(site, worker, [once, late])
     site.unblock(once), site.unblock(late)
     if url.startswith("redis"):
