@@ -360,6 +360,8 @@ impl Leadership {
         if self.catching_up.is_empty() || !self.has_caught_up() {
             return;
         }
+        // The gauges may date from just after the clock jumped, and `status` would then report schedules as late.
+        self.scheduler.set_timer_gauges(&self.term);
         let now = self.term.now;
         let wakes = [
             self.claims.next_admission(),

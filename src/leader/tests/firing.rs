@@ -446,6 +446,21 @@ async fn caught_up_returns_after_all_due_work_is_processed() {
     assert!(leader.now().since(before) <= Millis(300));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_has_caught_up_reports_no_overdue_occurrence() {
+    let cluster = FakeCluster::one(34).await;
+    let leader = cluster.leader().await;
+    let rule = RuleSpec::new(When::Cron("* * * * *".into()));
+    put(&leader, &cluster, "tick", schedule_spec(rule)).await;
+    // With slow commits, the gauges are sometimes updated while the schedule is firing.
+    cluster.commit_within(400);
+    for minute in 1..=20 {
+        let until = START.plus(Millis::minutes(minute));
+        leader.caught_up(until).await.expect("an answer");
+        assert_eq!(leader.oldest_due().filter(|at| *at <= until), None);
+    }
+}
+
 /// The interval counts from the end of the previous run, even across a leader change, so runs never overlap.
 #[tokio::test(start_paused = true)]
 async fn an_after_end_rule_fires_so_long_after_each_end() {
