@@ -29,6 +29,10 @@ if [ $# -gt 1 ]; then
 fi
 
 queue=$1
+# Each application stands for a machine of its own. Commands with the same temporary directory share a write epoch, so a
+# write that hangs on one route would hold up the other routes.
+export TMPDIR=$PWD/tmp-$queue
+mkdir -p "$TMPDIR"
 
 submit() {
   local said settings='{}' options=(--kind work --queue "$queue" --payload "{\"id\":\"$1\"}" --output json)
