@@ -127,8 +127,10 @@ pub(super) async fn inject(world: &World, fault: FaultScenario) {
         }
         FaultScenario::OldCopy => {
             let log = world.inner.nodes.lock()[&node].disk.log.copied();
+            let copied = world.raft(node).and_then(|raft| raft.status().last_log);
             workload.back_up(node);
             wait_for_writes(world, 20).await;
+            wait_for_commit_after(world, node, copied).await;
             // Let the peers learn this node's last log index. They ask once a second, and requests can be lost.
             sleep(Duration::from_secs(4)).await;
             world.crash(node);
@@ -306,6 +308,25 @@ async fn change_leaders(world: &World) {
         }
         sleep(Duration::from_millis(700)).await;
     }
+}
+
+/// Waits until `node` has committed an entry after `index`. Acknowledged writes do not show this, because they need only a
+/// majority, and `node` may be lagging.
+async fn wait_for_commit_after(world: &World, node: u64, index: Option<u64>) {
+    for round in 0..600 {
+        let status = world.raft(node).map(|raft| raft.status());
+        if status.is_some_and(|it| it.committed.min(it.last_log) > index) {
+            return;
+        }
+        if round == 200 {
+            // The node may be copying a snapshot in tiny chunks, which has no time limit while messages are lost.
+            world.inner.network.heal_for_good();
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    world
+        .observer()
+        .violation(format!("node {node} committed nothing for a minute"));
 }
 
 /// Waits until `more` further writes have been acknowledged to clients.
