@@ -38,6 +38,23 @@ pub fn split_port(address: &str) -> Option<(&str, u16)> {
     Some((host, port.parse().ok()?))
 }
 
+/// Like [`split_port`], but an address without a port gets `default`. An IPv6 address must be in brackets.
+#[must_use]
+pub fn split_port_or(address: &str, default: u16) -> Option<(&str, u16)> {
+    if address.ends_with(']') || !address.contains(':') {
+        return Some((address, default));
+    }
+    split_port(address)
+}
+
+/// The host and any port of a URL, without credentials or a path. Returns `None` if the URL has no scheme.
+#[must_use]
+pub fn host_and_port_in(url: &str) -> Option<&str> {
+    let (_, rest) = url.split_once("://")?;
+    let authority = rest.split(['/', '\\', '?', '#']).next()?;
+    authority.rsplit('@').next()
+}
+
 /// Whether `address` has a host and a port other than 0.
 #[must_use]
 pub fn is_host_and_port(address: &str) -> bool {
@@ -80,6 +97,12 @@ pub fn ip_in(address: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
 
+/// Whether `name` is `localhost`, in upper or lower case.
+#[must_use]
+pub const fn is_localhost(name: &str) -> bool {
+    name.eq_ignore_ascii_case("localhost")
+}
+
 /// Whether `host` is exactly `localhost` or a loopback address. Secrets may be sent to such a host without TLS.
 #[must_use]
 pub fn is_loopback(host: &str) -> bool {
@@ -103,11 +126,15 @@ mod tests {
         type Rule = fn(&str) -> bool;
         // Each row has a rule, the spellings that it accepts, and those that it rejects. Spaces separate them.
         #[rustfmt::skip]
-        let table: [(Rule, &str, &str); 8] = [
+        let table: [(Rule, &str, &str); 12] = [
+            (is_localhost, "localhost LOCALHOST", "localhost. a.localhost 127.0.0.1"),
             (is_loopback, "localhost 127.8.9.1 ::1 [::1]", "LOCALHOST localhost. a.localhost 127.1 ::ffff:127.0.0.1 0.0.0.0 ]::1["),
             (is_loopback_or_wildcard, "localhost [::1] 0.0.0.0 [::]", "localhost.example 10.0.0.1"),
             (|it| is_loopback(without_port(it)), "localhost localhost:1 [::1]:1 ::1:7170", "[::1] 10.0.0.1:1"),
             (is_host_and_port, "a:1 a:+1 a:065535 [::1]:1 ::1:7170", "a a: :1 a:0 a:65536 [::1]"),
+            (|it| split_port_or(it, 1).is_some_and(|(_, port)| port == 1), "a a:1 [::1] [::1]:1", "a: a:2 a:b [::1]:2 fe80::a"),
+            (|it| host_and_port_in(it) == Some("a:1"), "http://a:1 http://a:1/b@c http://b:c@d@a:1?e http://a:1#b", "a:1 http://a"),
+            (|it| host_and_port_in(it) == Some("a"), r"http://a\@b", "http://a@b"),
             (|it| after_http_scheme(it) == Some("a"), "http://a https://a", "a HTTP://a ftp://a"),
             (|it| matches!(host_in(it), "a" | "::1"), "a a.:1 https://a:1 [::1] http://[::1]:1", "::1 https://a/b"),
             (|it| matches!(host_in_header(it), Some("a" | "::1")), "a a: a:99999 [::1] [::1]:1", "[a] a:1.b a:123456 [::1]a b@a ::1 http://a"),

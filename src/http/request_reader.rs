@@ -20,7 +20,7 @@ use punctual_api::reply::Reply;
 use punctual_api::request::{HEADERS, PYTHON_AGENT, Request};
 use punctual_api::routes::{Cost, Route};
 use punctual_api::{Api, ApiConfig};
-use punctual_base::address::{after_http_scheme, host_in_header};
+use punctual_base::address::{after_http_scheme, host_in_header, is_localhost};
 use punctual_base::excerpt::excerpt;
 use punctual_base::time::Timestamp;
 use punctual_budget::thresholds::SMALL_BODY;
@@ -203,7 +203,7 @@ fn check_origin(
 /// Whether `name` is a name of this node. Any IP address is accepted, because DNS rebinding needs a host name.
 fn is_known_host(config: &ApiConfig, name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
-    name.eq_ignore_ascii_case("localhost")
+    is_localhost(name)
         || name.parse::<IpAddr>().is_ok()
         || config
             .hosts

@@ -11,6 +11,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 
+use punctual_base::address::{is_localhost, split_port_or};
 use punctual_terminal::failure::Failure;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,11 +54,8 @@ impl Address {
     /// Splits an HTTPS URL that has no path.
     pub(crate) fn of_url(url: &str) -> Option<(Self, u16)> {
         let rest = url.strip_prefix("https://")?.trim_end_matches('/');
-        let (host, port) = rest
-            .rsplit_once(':')
-            .filter(|_| !rest.ends_with(']'))
-            .unwrap_or((rest, "443"));
-        Some((host.parse().ok()?, port.parse().ok()?))
+        let (host, port) = split_port_or(rest, 443)?;
+        Some((host.parse().ok()?, port))
     }
 }
 
@@ -161,7 +159,7 @@ impl Endpoints {
         // Debian resolves a machine's own name to a loopback address, so the resolved address only selects the protocol.
         let ip = match address.ip() {
             Some(ip) if ip.is_loopback() => ip,
-            None if address.0.to_str() == "localhost" => Ipv4Addr::LOCALHOST.into(),
+            None if is_localhost(&address.0.to_str()) => Ipv4Addr::LOCALHOST.into(),
             _ => wildcard(found.map(|it| it.ip()), has_only_ipv6()),
         };
         let ports = [ports.port, ports.peer_port];

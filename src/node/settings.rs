@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use punctual_api::ApiConfig;
 use punctual_api::access::AuthMode;
-use punctual_base::address::{split_port, without_port, without_scheme};
+use punctual_base::address::{split_port, without_brackets, without_port, without_scheme};
 use punctual_base::time::Millis;
 use punctual_base::{record, width};
 use punctual_config::{PeerConfig, ServeConfig};
@@ -153,7 +153,7 @@ pub(super) fn certificate_names(config: &ServeConfig) -> Vec<String> {
         .map(String::as_str)
         .chain(peer)
         .chain(["localhost", "127.0.0.1"]);
-    let unique = std::collections::BTreeSet::from_iter(all.map(|it| it.trim_matches(['[', ']'])));
+    let unique = std::collections::BTreeSet::from_iter(all.map(without_brackets));
     unique.into_iter().map(str::to_owned).collect()
 }
 

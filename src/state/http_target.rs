@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use serde::Deserialize;
 
+use punctual_base::address::host_and_port_in;
 use punctual_model::schedule::JobTemplate;
 
 const TARGET_BYTES_MAX: usize = 120;
@@ -33,12 +34,7 @@ fn of_payload(payload: &[u8]) -> Option<String> {
         .ok()?
         .http
         .url;
-    let authority = url
-        .split_once("://")?
-        .1
-        .split(['/', '\\', '?', '#'])
-        .next()?;
-    let mut target = authority.rsplit('@').next()?.to_ascii_lowercase();
+    let mut target = host_and_port_in(&url)?.to_ascii_lowercase();
     target.truncate(target.floor_char_boundary(TARGET_BYTES_MAX));
     Some(target)
 }

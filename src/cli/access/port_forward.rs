@@ -1,6 +1,8 @@
 //! Rewrites a sign-in link, or explains how to reach it, if its host is a Kubernetes pod. The Helm chart produces such
 //! links when there is no ingress.
 
+use punctual_base::address::split_port;
+
 use crate::output::Output;
 
 /// Prints a sign-in link. If its host is a pod, a note says how to reach that pod.
@@ -25,7 +27,7 @@ pub(super) fn is_for_pod(link: &str) -> bool {
 fn through_port_forward(link: &str) -> Option<(String, String)> {
     let (scheme, rest) = link.split_once("://")?;
     let (address, path) = rest.split_once('/')?;
-    let (host, port) = address.split_once(':')?;
+    let (host, port) = split_port(address)?;
     let [pod, service, namespace, "svc", ..] = host.split('.').collect::<Vec<_>>()[..] else {
         return None;
     };

@@ -6,7 +6,7 @@
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use punctual_wire::address::without_brackets;
+use punctual_wire::address::{is_localhost, without_brackets};
 use reqwest::Url;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
@@ -44,7 +44,7 @@ impl AddressPolicy {
         let host = url.host_str().unwrap_or_default();
         self.check_host(tenant, host, SHOWN)?;
         match host.trim_end_matches('.').rsplit('.').next() {
-            Some("localhost") => self
+            Some(label) if is_localhost(label) => self
                 .check_address(Ipv4Addr::LOCALHOST.into())
                 .map_err(|closed| closed.message(SHOWN)),
             _ => Ok(()),
