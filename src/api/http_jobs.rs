@@ -44,8 +44,11 @@ impl JobTargets {
             http: body.http.clone().or_else(long_form),
             notify: body.notify.clone(),
             command: body.command().map(|command| {
+                // These fields travel in `requires`, but are not labels that a worker needs.
                 let mut body = body.clone();
                 body.take_command();
+                body.take_payload_types();
+                body.take_sequence();
                 Box::new(CommandRequest {
                     command,
                     queue: body.queue,
@@ -447,4 +450,24 @@ fn lacks_request(template: &JobTemplate) -> Option<Warning> {
         code: "not_an_http_job".to_owned(),
         detail: "the job has the kind http-call but no `http` field, so it waits for a worker of your own that handles that kind".to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::JobTargets;
+
+    #[test]
+    fn a_command_requires_only_the_labels_that_were_submitted() {
+        let body = json!({
+            "command": {"shell": "true"},
+            "sequence": {"key": "k", "on_failure": "continue"},
+            "payload_types": {"python": {}},
+            "requires": {"zone": "a"},
+        });
+        let body = serde_json::from_str(&body.to_string()).unwrap();
+        let command = JobTargets::of_submission(&body).command.unwrap();
+        assert_eq!(json!(command.requires), json!({"zone": "a"}));
+    }
 }
