@@ -20,7 +20,7 @@ pub enum Error {
     /// can be retried.
     #[error("{server}: {cause}")]
     Unavailable {
-        /// The server tried last.
+        /// The server tried last, or a server that reported that the cluster has no leader.
         server: String,
         /// The connection error, or the message of the last response.
         cause: String,
@@ -75,6 +75,17 @@ impl Error {
         let responses = RESPONSES.lock();
         let found = responses.iter().find(|(known, _)| known == cause);
         found.map(|(_, problem)| problem.clone())
+    }
+
+    /// Whether a node responded that the cluster has no leader or no majority.
+    pub(crate) fn is_leaderless(&self) -> bool {
+        self.last_response()
+            .is_some_and(|it| matches!(it.code.as_str(), "no_leader" | "no_quorum"))
+    }
+
+    /// Whether the server did not respond at all.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        matches!(self, Self::Unavailable { .. }) && self.last_response().is_none()
     }
 
     /// Whether the same request may succeed later.

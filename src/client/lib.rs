@@ -342,6 +342,8 @@ impl Client {
         // Number of servers that have failed since the last backoff. The client backs off once all have failed.
         let mut failed = 0;
         let mut before = None;
+        // The latest response that the cluster has no leader, and the server that sent it.
+        let mut leaderless = None;
         loop {
             let patient = self.for_long_retry(&call, started);
             let client = patient.as_deref().unwrap_or(self);
@@ -372,10 +374,17 @@ impl Client {
             if call.is_slow && elsewhere {
                 retry_until = retry_until.min(now + self.options.deadline);
             }
+            if error.is_leaderless() {
+                leaderless = Some((at, error.clone()));
+            } else if now < deadline {
+                leaderless.take_if(|(server, _)| *server == at);
+            }
             if now + pause >= retry_until {
                 // If the deadline interrupted this attempt, the previous attempt's error is more informative.
-                let said = before.filter(|_| now >= deadline);
-                return Err(said.unwrap_or(error));
+                let last = before.filter(|_| now >= deadline).unwrap_or(error);
+                // Without a majority, most nodes are silent, and only a surviving node can say what is wrong.
+                let said = leaderless.filter(|_| last.is_unanswered());
+                return Err(said.map_or(last, |(_, error)| error));
             }
             before = Some(error);
             tokio::time::sleep(pause).await;

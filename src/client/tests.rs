@@ -179,6 +179,24 @@ async fn the_client_backs_off_after_all_servers_fail_and_reports_the_cause() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lost_majority_is_reported_whichever_server_was_tried_last() {
+    for survivor in 0..3 {
+        let steps = (0..300).map(|step| match step % 3 == survivor {
+            true => problem(503, "no_quorum", None),
+            false => broken(),
+        });
+        let (client, script) = client("a:1,b:1,c:1", []);
+        script.steps.lock().extend(steps);
+        let error = client.cluster().await.unwrap_err();
+        assert!(error.is_leaderless(), "survivor {survivor}: {error}");
+    }
+    // The response is outdated once its server has died too.
+    let (client, _) = client("a:1,b:1", [problem(503, "no_quorum", None)]);
+    let error = client.cluster().await.unwrap_err();
+    assert!(error.to_string().contains("refused"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_server_that_hangs_costs_one_try_and_the_deadline_holds() {
     let script = Arc::new(ScriptedTransport {
         hangs: true,
