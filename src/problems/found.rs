@@ -179,6 +179,7 @@ impl FoundProblem {
             tenant,
             &self.shown.id,
         );
+        text::warn_if_finished(&mut self.shown.next_step_parts, &self.description.error);
         self.shown.next_step = text::joined(&self.shown.next_step_parts);
     }
 

@@ -362,3 +362,19 @@ fn the_first_line_keeps_what_explains_an_error() {
         assert_eq!(crate::stored_error::essence(stored), shown);
     }
 }
+
+#[test]
+fn advice_to_rerun_warns_that_a_job_whose_lease_expired_may_have_finished() {
+    use crate::NextStep::{FixJob, Rerun};
+    for (step, error, warns) in [
+        (Rerun { resumes: false }, "lease_expired", true),
+        (Rerun { resumes: false }, "Exit: exit status 1", false),
+        (FixJob, "lease_expired", false),
+    ] {
+        let symptom = crate::Symptom::Failed { count: 1 };
+        let mut parts = text::next_step_parts(&step, &symptom, text::AdviceTenant::default(), "7f");
+        text::warn_if_finished(&mut parts, error);
+        let advice = text::joined(&parts);
+        assert_eq!(advice.contains("may have finished"), warns, "{advice}");
+    }
+}

@@ -89,6 +89,17 @@ pub(crate) fn next_step_parts(
     advice.parts
 }
 
+/// Adds a warning to advice that reruns a job whose lease expired. Its worker may have finished it, unable to report.
+pub(crate) fn warn_if_finished(parts: &mut Vec<NextStepPart>, error: &str) {
+    let reruns = |it: &NextStepPart| it.operation.as_deref() == Some("rerunProblem");
+    if error == "lease_expired" && parts.iter().any(reruns) {
+        let mut part = NextStepPart::default();
+        "; the job may have finished after its lease expired, so check before you rerun it"
+            .clone_into(&mut part.text);
+        parts.push(part);
+    }
+}
+
 pub(crate) fn joined(parts: &[NextStepPart]) -> String {
     let text = |part: &NextStepPart| match &part.command {
         Some(command) => format!("{}`{command}`", part.text),
