@@ -63,7 +63,8 @@ impl Regions<'_> {
         drain(api, "first", 1, SINGLE, TIMEOUT).await.map(drop)
     }
 
-    /// Adds the cluster's conditions to a result. After an election, the clients may no longer be next to the leader.
+    /// Adds the node count, round trip and feature level to a result. Also records whether the leader changed, because
+    /// the clients may then be in a different region from the leader.
     async fn result(
         self,
         name: &str,

@@ -20,7 +20,8 @@ const HOUR: i64 = 3_600;
 const DAY: i64 = 24 * HOUR;
 /// The router's address towards the first machine. It exists only in the run's own network.
 const ROUTER: &str = "10.77.1.1";
-/// The jobs that are unfinished in the backup, and finish before the loss: a running job, a run and a delayed job.
+/// Three jobs that the backup records as unfinished, but that finish before the nodes are lost: one running, one created
+/// by a schedule and one delayed.
 const FINISHED: [&str; 3] = ["running", "invoices", "delayed"];
 
 /// Everything that survives the loss of the nodes.
@@ -351,8 +352,7 @@ pub(super) async fn play(machines: &[Machine<'_>], scratch: &Path) -> ChaosResul
     expect_healthy_backups(third).await?;
 
     say("three jobs finish after the next backup");
-    // Give the job a fixed time, because a relative delay would keep its real length when the
-    // clocks move.
+    // Use an absolute due time. The test moves the clocks forward, which would not shorten a relative delay.
     let due = jiff::Timestamp::from_second(midnight + 6 * HOUR)?.to_string();
     let backup = back_up_open_work(third, db1, &outside, &due).await?;
     for (hour, count) in [(4, 2), (6, 3)] {
