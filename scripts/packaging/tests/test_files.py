@@ -75,6 +75,17 @@ def test_the_archive_runs_a_scheduled_job(archive):
     runs_a_scheduled_job([archive / "punctual"], ["serve", "--dev"])
 
 
+def test_the_static_archive_runs_a_scheduled_job(release: Finder) -> None:
+    found = list(release("SHA256SUMS").parent.glob("*-linux-static.tar.gz"))
+    if not found:
+        pytest.skip("this trial release has no static archive; set STATIC_BIN to add one")
+    output("tar", "-xzf", *found)
+    (punctual,) = Path.cwd().glob("*-linux-static/punctual")
+    assert "NEEDED" not in output("readelf", "--dynamic", punctual)
+    assert (punctual.parent / "docs/README.md").is_file()
+    runs_a_scheduled_job([punctual], ["serve", "--dev"])
+
+
 def test_the_archive_and_the_debian_package_have_the_whole_manual(archive: Path, release: Finder) -> None:
     output("dpkg-deb", "--extract", release("*.deb"), ".")
     for folder in (archive, Path("usr/share/doc/punctual")):
