@@ -28,6 +28,9 @@ const GROWTH: u64 = 4;
 /// The most time that is added to a request's deadline for a slow link. Sending the largest log entry takes this long
 /// at 70 kbit/s.
 const LONGEST_EXTENSION: Duration = Duration::from_secs(120);
+/// No link is assumed to be slower than this. A lost request looks like a slow link, so without a limit, a few losses in
+/// a row would give a small request a deadline of minutes, and the next loss would stop replication for that long.
+const SLOWEST_BYTES_PER_SECOND: u64 = 2_000;
 
 /// What is known about the link to one node.
 #[derive(Clone, Copy, Debug)]
@@ -98,7 +101,7 @@ impl LinkSpeeds {
             None if bytes >= link.piece_bytes / GROWTH => known.max(speed),
             None => known,
         };
-        link.bytes_per_second = measured.max(1);
+        link.bytes_per_second = measured.max(SLOWEST_BYTES_PER_SECOND);
         let allowed = match error {
             None => link.piece_bytes.max(bytes.saturating_mul(GROWTH)),
             // After an error, go back to small requests, because the node may reconnect over a
@@ -160,6 +163,15 @@ mod tests {
         assert!((150_000..190_000).contains(&speeds.piece_bytes(2)));
         assert_eq!(send_pieces(&speeds, 4, 2, 100 * MIB), 0);
         assert!(speeds.piece_bytes(2) >= 4 * MIB);
+    }
+
+    #[test]
+    fn lost_requests_do_not_give_a_small_request_a_long_deadline() {
+        let (speeds, bytes) = (speeds(), 4_096);
+        for _ in 0..10 {
+            assert!(!send(&speeds, bytes, 3_600_000, 100 * MIB));
+        }
+        assert!(speeds.extension(2, bytes) < Duration::from_secs(7));
     }
 
     #[test]
