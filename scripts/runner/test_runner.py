@@ -14,8 +14,8 @@ import table
 from table import BUILDS, EXTENDED, QUICK, RELEASE, SLOW
 
 SCRIPTS = Path(__file__).resolve().parent.parent
-# The slowest machine that has run CI takes twice the table's times, and must finish in 80 minutes.
-EVERY_CHANGE_SECONDS_MAX = 40 * 60
+# With empty caches, the slowest machine that has run CI takes three times the table's times. CI stops at 90 minutes.
+EVERY_CHANGE_SECONDS_MAX = 29 * 60
 WAITS = "bash -c 'trap \"touch cleaned\" EXIT; sleep 600 & echo $! >new && mv new pid; wait' & wait"
 
 
