@@ -176,10 +176,10 @@ impl FoundProblem {
         self.shown.next_step_parts = text::next_step_parts(
             &self.next_step,
             &self.description.symptom,
+            &self.description.error,
             tenant,
             &self.shown.id,
         );
-        text::warn_if_finished(&mut self.shown.next_step_parts, &self.description.error);
         self.shown.next_step = text::joined(&self.shown.next_step_parts);
     }
 

@@ -20,6 +20,11 @@ pub(crate) fn is_interruption(line: &str) -> bool {
         || (line.starts_with("Stopped: ") && !line.ends_with("time limit"))
 }
 
+/// Whether the job may have succeeded despite this error, because its worker lost the lease before it could report.
+pub(crate) fn may_have_finished(line: &str) -> bool {
+    line == "lease_expired"
+}
+
 /// Leaves out a type that only repeats the message.
 pub(crate) fn without_repetition(line: &str) -> &str {
     let message = line.strip_prefix("Exit: ");

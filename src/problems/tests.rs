@@ -364,17 +364,24 @@ fn the_first_line_keeps_what_explains_an_error() {
 }
 
 #[test]
-fn advice_to_rerun_warns_that_a_job_whose_lease_expired_may_have_finished() {
-    use crate::NextStep::{FixJob, Rerun};
-    for (step, error, warns) in [
-        (Rerun { resumes: false }, "lease_expired", true),
-        (Rerun { resumes: false }, "Exit: exit status 1", false),
-        (FixJob, "lease_expired", false),
-    ] {
+fn advice_to_repeat_a_job_whose_lease_expired_warns_that_it_may_have_finished() {
+    use crate::NextStep::{FixJob, ReplayHolder, ReplayOrDiscard, ReplayRun, Rerun};
+    let warns = |step: &crate::NextStep, error| {
         let symptom = crate::Symptom::Failed { count: 1 };
-        let mut parts = text::next_step_parts(&step, &symptom, text::AdviceTenant::default(), "7f");
-        text::warn_if_finished(&mut parts, error);
-        let advice = text::joined(&parts);
-        assert_eq!(advice.contains("may have finished"), warns, "{advice}");
+        let parts = text::next_step_parts(step, &symptom, error, Default::default(), "7f");
+        text::joined(&parts).contains("may have finished")
+    };
+    let run = punctual_base::ids::ExecutionId::new("e1").unwrap();
+    for step in [
+        Rerun { resumes: false },
+        ReplayHolder(run.clone()),
+        ReplayRun { run, force: true },
+        FixJob.then(ReplayOrDiscard {
+            may_have_expired: false,
+        }),
+    ] {
+        assert!(warns(&step, "lease_expired"), "{step:?}");
+        assert!(!warns(&step, "Exit: exit status 1"), "{step:?}");
     }
+    assert!(!warns(&FixJob, "lease_expired"));
 }

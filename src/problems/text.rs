@@ -12,7 +12,7 @@ pub use advice::{
     AdviceTenant, continue_sequence, label_advice, left_out, next_step, outdated_runs_warning,
     remedy,
 };
-pub(crate) use advice::{joined, next_step_parts, warn_if_finished};
+pub(crate) use advice::{joined, next_step_parts};
 pub(crate) use bulletins::{bulletin_line, digest_title, managed_member, news_title};
 pub use deadlines::{deadline_detail, deadline_out, holidays_warning};
 pub use first_line::first_line;

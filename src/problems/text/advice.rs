@@ -4,7 +4,7 @@ use crate::deadlines::Expiring;
 use crate::diagnosis::LeftOut;
 use crate::facts::MissingBackup;
 use crate::symptom::{Awaited, Lack, ParentFault, Workers};
-use crate::{NextStep, Scope, Symptom};
+use crate::{NextStep, Scope, Symptom, stored_error};
 use punctual_base::command_job::{CRONTAB_LABEL, OWN_USER_LABEL, USER_LABEL};
 use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_budget::Part;
@@ -55,7 +55,7 @@ pub fn next_step(
     tenant: AdviceTenant<'_>,
     problem: &str,
 ) -> String {
-    joined(&next_step_parts(step, symptom, tenant, problem))
+    joined(&next_step_parts(step, symptom, "", tenant, problem))
 }
 
 /// Returns advice on how to continue a sequence that `dead_letter` blocks. `is_kept` is false once retention has
@@ -73,9 +73,11 @@ pub fn continue_sequence(
     next_step(&step, &Symptom::Failed { count: 1 }, tenant, "")
 }
 
+/// `error` is the failed job's stored error, or empty.
 pub(crate) fn next_step_parts(
     step: &NextStep,
     symptom: &Symptom,
+    error: &str,
     tenant: AdviceTenant<'_>,
     problem: &str,
 ) -> Vec<NextStepPart> {
@@ -84,20 +86,15 @@ pub(crate) fn next_step_parts(
         problem,
         symptom,
         parts: Vec::new(),
+        repeats_jobs: false,
     };
     advice.step(step);
-    advice.parts
-}
-
-/// Adds a warning to advice that reruns a job whose lease expired. Its worker may have finished it, unable to report.
-pub(crate) fn warn_if_finished(parts: &mut Vec<NextStepPart>, error: &str) {
-    let reruns = |it: &NextStepPart| it.operation.as_deref() == Some("rerunProblem");
-    if error == "lease_expired" && parts.iter().any(reruns) {
-        let mut part = NextStepPart::default();
-        "; the job may have finished after its lease expired, so check before you rerun it"
-            .clone_into(&mut part.text);
-        parts.push(part);
+    if advice.repeats_jobs && stored_error::may_have_finished(error) {
+        advice.say(
+            "; the job may have finished after its lease expired, so check before you run it again",
+        );
     }
+    advice.parts
 }
 
 pub(crate) fn joined(parts: &[NextStepPart]) -> String {
@@ -121,6 +118,8 @@ struct Advice<'a> {
     problem: &'a str,
     symptom: &'a Symptom,
     parts: Vec<NextStepPart>,
+    /// Whether the advice recommends a rerun or a replay.
+    repeats_jobs: bool,
 }
 
 impl Advice<'_> {
@@ -187,6 +186,7 @@ impl Advice<'_> {
     /// unique in the cluster. The advice says which CLI version is required, because older CLIs display the advice but
     /// lack the command.
     fn rerun(&mut self, resumes: bool) -> &mut Self {
+        self.repeats_jobs = true;
         let (id, flag) = (self.problem, if resumes { " --resume" } else { "" });
         self.command(
             "use CLI 0.7 or later to run ",
@@ -198,6 +198,12 @@ impl Advice<'_> {
             self.with("resume", "true");
         }
         self
+    }
+
+    fn replay(&mut self, run: &ExecutionId, force: bool) -> &mut Self {
+        self.repeats_jobs = true;
+        let words = ["execution", "replay", run.as_str()];
+        self.act("replayExecution", words, force.then_some("force"))
     }
 
     fn inspect(&mut self, object: &Concern) -> &mut Self {
@@ -233,11 +239,7 @@ impl Advice<'_> {
                 "wait for the next run, or acknowledge this problem (a rerun leaves the lost run out, because {})",
                 left_out(*why)
             )),
-            N::ReplayRun { run, force } => self.act(
-                "replayExecution",
-                ["execution", "replay", run.as_str()],
-                force.then_some("force"),
-            ),
+            N::ReplayRun { run, force } => self.replay(run, *force),
             N::RepeatByHand => self.say("repeat the work by hand, or finish the upgrade to feature level 8, which has a command for it"),
             N::WaitForGroup => self.say("no run is left to repeat, so wait for the open or next runs, or acknowledge this problem"),
             N::WaitForRetries => self.say("wait for the next attempts"),
@@ -344,6 +346,7 @@ impl Advice<'_> {
             N::ExplainSchedule(id) => self.look("run ", &format!("schedule explain {id}")),
             N::Inspect(object) => self.inspect(object),
             N::ReplayOrDiscard { may_have_expired } => {
+                self.repeats_jobs = true;
                 self.say("replay or discard the jobs");
                 if !may_have_expired {
                     return self;
@@ -354,7 +357,7 @@ impl Advice<'_> {
             }
             N::ReplayHolder(id) => self
                 .say("to continue, ")
-                .act("replayExecution", ["execution", "replay", id.as_str()], None)
+                .replay(id, false)
                 .say(", or discard that dead letter to skip the job"),
             N::DiscardHolders(ids) => self
                 .say(match ids.len() {
