@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::resource_limits::free_bytes;
-use super::stop::own_command;
+use super::stop::{exit_at_once, own_command};
 use punctual_config::ServeConfig;
 
 /// Environment variable that tells the re-executed process to wait for free space.
@@ -65,12 +65,7 @@ pub(super) fn restart_if_full(error: &dyn Display) {
     let is_full = text.contains("no space left on device");
     if IS_EMBEDDED.load(Ordering::Relaxed) && (is_full || text.contains("quota exceeded")) {
         tracing::error!(%error, "the embedded node cannot write");
-        // An ordinary exit runs RocksDB's destructors while its threads work, which can abort the process.
-        let script = format!("exit {DISK_FULL_STATUS}");
-        let _no_shell = std::process::Command::new("/bin/sh")
-            .args(["-c", &script])
-            .exec();
-        std::process::exit(DISK_FULL_STATUS);
+        exit_at_once(DISK_FULL_STATUS);
     }
     let Some((directory, started)) = DIRECTORY.lock().clone() else {
         return;

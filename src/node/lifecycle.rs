@@ -20,7 +20,7 @@ use crate::manual_clock::clock_of;
 use crate::read_failures::{ReadFailureHandler, stop_if_damaged};
 use crate::resource_limits::recent_free_bytes;
 use crate::settings::{api_config, leader_settings, members, raft_settings, server_config};
-use crate::stop::{ShutdownSignals, StopRequest, end_process_of_state, raft_hook};
+use crate::stop::{ShutdownSignals, StopRequest, end_process_of_state, exit_at_once, raft_hook};
 use crate::{DataDir, NodeError, disk, memory, reload, rescue, set_aside, store_maintenance};
 use punctual_api::access::BootstrapToken;
 use punctual_api::access::first_token::maintain_access;
@@ -314,7 +314,7 @@ fn end_on(mut signals: ShutdownSignals) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let signal = signals.next().await;
         tracing::warn!(signal, "stopping at once; no acknowledged write is lost");
-        std::process::exit(130);
+        exit_at_once(130);
     })
 }
 

@@ -22,6 +22,12 @@ pub const FAULT_STATUS: i32 = 70;
 /// Tokio's panic for a timer whose runtime has shut down.
 const TIMER_AFTER_SHUTDOWN: &str = "A Tokio 1.x context was found, but it is being shutdown.";
 
+/// Ends the process while the node's threads still run. `std::process::exit` would first destroy RocksDB's global
+/// objects, so a thread that is using them would crash the process with a signal instead of `status`.
+pub(super) fn exit_at_once(status: i32) -> ! {
+    signal_hook::low_level::exit(status)
+}
+
 /// Installs a panic hook that prints the panic and exits the process.
 pub(super) fn end_process_on_panic() {
     let print = std::panic::take_hook();
@@ -32,7 +38,7 @@ pub(super) fn end_process_on_panic() {
             return;
         }
         print(info);
-        std::process::exit(FAULT_STATUS);
+        exit_at_once(FAULT_STATUS);
     }));
 }
 
@@ -58,13 +64,13 @@ pub(super) fn end_process(fault: &Fault) -> ! {
             "this node is stopping: continuing could lose data. Start it again; if this repeats, see the error above"
         ),
     }
-    std::process::exit(FAULT_STATUS)
+    exit_at_once(FAULT_STATUS)
 }
 
 /// Ends the process with an error that says what to do.
 pub(super) fn exit(why: &str) -> ! {
     tracing::error!("this node is stopping: {why}");
-    std::process::exit(FAULT_STATUS)
+    exit_at_once(FAULT_STATUS)
 }
 
 /// Ends the process because of a fault of the state store.
@@ -109,7 +115,7 @@ pub(super) fn end_process_rejected(
              again, empty {dir}, and let it join under a node_id that was never used"
         ),
     }
-    std::process::exit(FAULT_STATUS)
+    exit_at_once(FAULT_STATUS)
 }
 
 /// Exits because this joining node has the same `node_id` as the running node `holder`.
@@ -118,7 +124,7 @@ pub(super) fn end_process_duplicate_id(holder: u64) -> ! {
         "this node is stopping: node {holder} has the same node_id and is running. To replace it, stop it first; to add \
          a node, empty this data directory and join under a node_id that was never used"
     );
-    std::process::exit(FAULT_STATUS)
+    exit_at_once(FAULT_STATUS)
 }
 
 /// Returns instructions for adding a machine to the cluster again after it has lost its disk.
@@ -334,6 +340,22 @@ mod tests {
         let status = status_with_hook("a_panic_in_a_task_ends_the_process", || {
             let runtime = tokio::runtime::Runtime::new().unwrap();
             let _failed = runtime.block_on(runtime.spawn(async { panic!("a bug") }));
+        });
+        assert_eq!(status, Some(FAULT_STATUS));
+    }
+
+    #[test]
+    fn a_fault_ends_the_process_without_running_destructors() {
+        // An ordinary exit drops thread-local values in the same step as RocksDB's global objects.
+        struct Crashes;
+        impl Drop for Crashes {
+            fn drop(&mut self) {
+                std::process::abort();
+            }
+        }
+        thread_local!(static CRASHES: Crashes = const { Crashes });
+        let status = status_with_hook("a_fault_ends_the_process_without_running", || {
+            CRASHES.with(|_| end_process(&Fault::Lost("a vote".into())));
         });
         assert_eq!(status, Some(FAULT_STATUS));
     }
