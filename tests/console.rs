@@ -25,6 +25,8 @@ mod tenants;
 mod times;
 mod week;
 
+use serde_json::json;
+
 use crate::processes::{Process, TIMEOUT, free_address, punctual};
 
 /// An HTTP response: status, headers and body.
@@ -355,4 +357,24 @@ fn a_session_has_the_permissions_of_its_token() {
         303,
         "the session is over, whoever kept the cookie"
     );
+}
+
+#[test]
+fn rows_of_waiting_jobs_are_small_and_only_long_text_has_a_tooltip() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_node, browser) = started(&data, &["--dev", "--clock", "manual"]);
+    let submit = |job| outcomes::call(&browser, "POST", "tenants/default/executions", &job);
+    let list = "/t/default/executions";
+    submit(json!({"kind": "reports.rebuild", "queue": "q"}));
+    let page = browser.get(list).body;
+    let (_, rows) = page.split_once("<td class=\"job\">").expect("a row");
+    let (row, _) = rows.split_once("</tr>").expect("a row");
+    assert!(row.contains("waiting for a worker"), "{row}");
+    assert!(row.len() < 570, "{} bytes: {row}", row.len());
+
+    for _ in 0..2 {
+        submit(json!({"kind": "k", "queue": "q", "sequence": {"key": "s"}}));
+    }
+    let tooltip = "title=\"waiting for its turn in its sequence\"";
+    browser.shows(list, &[tooltip], &[]);
 }

@@ -58,8 +58,9 @@ impl fmt::Display for TimeDisplay {
         if distance >= Millis::days(1) {
             return Ok(());
         }
-        let (ms, relative) = (self.at.millis(), RelativeTime(distance, is_past));
-        write!(f, " <small data-at=\"{ms}\">{relative}</small>")
+        // The page's script keeps this text current, and reads the time from the element before it.
+        let relative = RelativeTime(distance, is_past);
+        write!(f, " <small class=\"age\">{relative}</small>")
     }
 }
 

@@ -220,6 +220,16 @@ await Promise.all([one.waitForEvent('load'), one.getByRole('button').last().dblc
 assert.equal(await triggered(), 1);
 console.log('a double click acts once');
 
+// Relative times stay current between refreshes.
+await one.goto(base + pages.executions);
+const shownAge = await one.evaluate(() => {
+  const age = document.querySelector('.age');
+  age.previousElementSibling.dateTime = new Date(Date.now() - 5.5 * 3_600_000).toJSON();
+  globalThis.ages();
+  return age.textContent;
+});
+assert.equal(shownAge, '5 h ago');
+
 const foreign = createServer((_, answer) => answer.setHeader('content-type', 'text/html').end(`<form method=post action="${trigger}"><button>Win</button>`));
 await new Promise(done => foreign.listen(0, '127.0.0.1', done));
 await one.goto(`http://127.0.0.1:${foreign.address().port}`);

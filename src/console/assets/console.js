@@ -11,8 +11,8 @@ function rough(seconds) {
   return `${Math.floor(seconds / size)} ${name}`;
 }
 function ages() {
-  for (const it of document.querySelectorAll('[data-at]')) {
-    const away = Math.round((Number(it.dataset.at) - Date.now() - ahead) / 1000);
+  for (const it of document.querySelectorAll('time + .age')) {
+    const away = Math.round((Date.parse(it.previousElementSibling.dateTime) - Date.now() - ahead) / 1000);
     it.textContent = away > 0 ? `in ${rough(away)}` : `${rough(-away)} ago`;
   }
   if (every && fresh) fresh.textContent = `· updated ${rough(Math.round((Date.now() - shownAt) / 1000))} ago`;
