@@ -62,8 +62,13 @@ impl Node {
     }
 
     fn spawn(&mut self) {
+        self.spawn_with(&[]);
+    }
+
+    fn spawn_with(&mut self, environment: &[(&str, &str)]) {
         let log = File::create(self.dir.path().join("log")).expect("a log");
         let mut serve = punctual(&["serve", "--config", "node.toml"]);
+        serve.envs(environment.iter().copied());
         let child = serve.current_dir(&self.dir).stderr(log).spawn();
         self.process = Some(Process(child.expect("the binary starts")));
     }
@@ -75,9 +80,13 @@ impl Node {
     }
 
     fn hang_up(&self) {
+        self.signal(Signal::SIGHUP);
+    }
+
+    fn signal(&self, signal: Signal) {
         let pid = self.process.as_ref().expect("a process").0.id();
         let pid = Pid::from_raw(pid.try_into().expect("a pid"));
-        kill(pid, Signal::SIGHUP).expect("a signal");
+        kill(pid, signal).expect("a signal");
     }
 
     fn wait_for_log(&self, words: &str) {
@@ -124,6 +133,24 @@ fn three_nodes(protection: &str) -> [Node; 3] {
         eventually(|| nodes[0].add(new));
     }
     nodes
+}
+
+#[test]
+#[cfg(target_env = "gnu")]
+fn an_orderly_stop_runs_no_destructors_of_libraries() {
+    let mut node = Node::start(1, SECRET_FILE, 'a');
+    node.process = None;
+    // With this variable, glibc logs when it runs the constructors and destructors of a library.
+    node.spawn_with(&[("LD_DEBUG", "libs")]);
+    node.wait_for_log("calling init");
+    node.wait_for_log("serving");
+    node.signal(Signal::SIGTERM);
+    let process = &mut node.process.as_mut().expect("a process").0;
+    assert!(process.wait().expect("a status").success());
+    let log = fs::read_to_string(node.dir.path().join("log")).expect("a log");
+    let own = format!("{}:\t", process.id());
+    let is_destructor = |line: &str| line.contains(&own) && line.contains("calling fini");
+    assert!(!log.lines().any(is_destructor), "{log}");
 }
 
 #[test]

@@ -106,6 +106,10 @@ fn run(words: &[OsString]) -> ExitCode {
         if server_time::adopt(&arguments.connection) {
             return run(words);
         }
+        let runs_node = matches!(
+            arguments.noun,
+            CliCommand::Serve(_) | CliCommand::EmbeddedNode(_)
+        );
         let follows =
             matches!(&arguments.noun, CliCommand::Batch(verb) if verb.has_own_watch_loop());
         let (is_watched, output) = (
@@ -136,6 +140,10 @@ fn run(words: &[OsString]) -> ExitCode {
         let code = done.unwrap_or_else(|failure| report(failure, words, &tenant, &output));
         if let Some(tip) = tip {
             output.note(&format!("  tip: {tip}"));
+        }
+        // A node that has stopped may have abandoned a thread that is still flushing to a slow disk.
+        if runs_node {
+            punctual_node::exit_at_once(code.number().into());
         }
         // With `--watch`, keep trying while the cluster is unavailable, so that the user sees it recover.
         if !is_watched

@@ -57,7 +57,7 @@ pub use http_calls::http_handler;
 pub use punctual_leader::clock::BOOT_SYNC_TIME;
 pub use resource_limits::{free_bytes, raise_open_file_limit};
 pub use settings::own_address;
-pub use stop::FAULT_STATUS;
+pub use stop::{FAULT_STATUS, exit_at_once};
 
 use certificates::Certificates;
 use embedded::Embedding;

@@ -24,7 +24,7 @@ const TIMER_AFTER_SHUTDOWN: &str = "A Tokio 1.x context was found, but it is bei
 
 /// Ends the process while the node's threads still run. `std::process::exit` would first destroy RocksDB's global
 /// objects, so a thread that is using them would crash the process with a signal instead of `status`.
-pub(super) fn exit_at_once(status: i32) -> ! {
+pub fn exit_at_once(status: i32) -> ! {
     signal_hook::low_level::exit(status)
 }
 
