@@ -10,7 +10,7 @@ mod system;
 
 pub use advice::{
     AdviceTenant, continue_sequence, label_advice, left_out, next_step, outdated_runs_warning,
-    remedy,
+    remedy, repeat_warning,
 };
 pub(crate) use advice::{joined, next_step_parts};
 pub(crate) use bulletins::{bulletin_line, digest_title, managed_member, news_title};

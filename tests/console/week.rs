@@ -346,3 +346,33 @@ fn a_hold_can_be_discarded_after_retention_has_removed_its_dead_letter() {
     site.browser.submits(discard, &[("idempotency-key", "k")]);
     site.browser.shows(list, &["second"], &["is held"]);
 }
+
+#[test]
+fn advice_to_continue_a_sequence_warns_if_the_dead_letter_may_have_finished() {
+    let site = Site::over(tempfile::tempdir().expect("a directory"));
+    for (key, n) in [("failed", 1), ("failed", 2), ("lost", 1), ("lost", 2)] {
+        let job = json!({
+            "execution_id": format!("{key}{n}"), "kind": "k", "queue": key, "retry": {"max_attempts": 1},
+            "sequence": {"key": key},
+        });
+        site.api("POST", "tenants/default/executions", &job);
+    }
+    site.work("failed", "fail");
+    site.claim("lost", &json!({}), 30_000);
+    site.until(|| {
+        site.advance("10s");
+        site.get("executions/lost1")["state"] == "dead_lettered"
+    });
+    for key in ["failed", "lost"] {
+        let list = format!("/t/default/executions?sequence={key}");
+        for advice in [
+            site.cli(&format!("execution get {key}1")),
+            site.cli(&format!("execution explain {key}2")),
+            site.browser.get(&list).body,
+        ] {
+            assert!(advice.contains("replay"), "{advice}");
+            let warns = advice.contains("may have finished");
+            assert_eq!(warns, key == "lost", "{advice}");
+        }
+    }
+}

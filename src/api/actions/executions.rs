@@ -288,7 +288,7 @@ pub async fn replay_execution(
         && allows_hold(api, call, &tenant, &id)? == Some(true)
     {
         let owner = AdviceTenant::of(&api.replica.memory(), tenant.as_str());
-        let advice = continue_sequence(owner, &id, false);
+        let advice = continue_sequence(owner, &id, None);
         let detail = format!("the dead letter {id} still holds its sequence; {advice}");
         return Err(Error::new(Code::ExecutionNotFound, detail));
     }

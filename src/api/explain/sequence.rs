@@ -4,6 +4,7 @@ use super::{Explainer, failing, passing, tenant_name};
 use punctual_base::fault::Fault;
 use punctual_model::execution::Execution;
 use punctual_problems::text::{AdviceTenant, continue_sequence};
+use punctual_state::problems::error_line;
 use punctual_wire as wire;
 
 const GATE: &str = "sequence";
@@ -39,7 +40,7 @@ impl Explainer<'_> {
                 continue_sequence(
                     AdviceTenant::of(&self.reader, &tenant_name(&self.reader, Some(tenant))),
                     first,
-                    found.is_some()
+                    found.map(|it| error_line(it.execution(), &[])).as_deref()
                 )
             ),
             (None, false) => format!(

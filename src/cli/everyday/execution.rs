@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use punctual_problems::text::repeat_warning;
 
 pub(crate) use self::job_args::JobArgs;
 use self::show::show;
@@ -235,8 +236,11 @@ async fn get(execution: &str, client: &Client, output: &Output) -> Result<Code, 
         let [replay, discard] = ["replay", "discard"].map(|verb| {
             suggestion::in_tenant(&format!("execution {verb} {execution}"), client.tenant())
         });
+        let last_attempt = answer.value.attempts.last();
+        let warning = last_attempt.and_then(|it| repeat_warning(it.outcome.as_deref()?));
         output.note(&format!(
-            "this dead letter holds its sequence; to continue, run `{replay}` or `{discard}`"
+            "this dead letter holds its sequence; to continue, run `{replay}` or `{discard}`{}",
+            warning.unwrap_or_default()
         ));
     }
     Ok(Code::Ok)

@@ -1,6 +1,7 @@
 //! Finds the job or dead letter that blocks a sequence. The console shows this blocker on the sequence's page, and on
 //! the pages of the sequence's jobs.
 
+use punctual_problems::text::repeat_warning;
 use punctual_wire::v1::Execution;
 use punctual_wire::{ExecutionState, ExplainedGate, Explanation, Page};
 
@@ -22,6 +23,8 @@ pub(super) struct HeldSequence {
     /// The button that replays the dead letter; `None` once retention has deleted the dead letter.
     pub(super) replay: Option<Button>,
     pub(super) discard: Button,
+    /// Set if the dead letter may have done its work, so that a replay would repeat it.
+    pub(super) warning: Option<&'static str>,
 }
 
 impl HeldSequence {
@@ -32,6 +35,8 @@ impl HeldSequence {
         let page: Page<Execution> = visitor.try_get(&path, &query).await?;
         let first = page.items.into_iter().next()?;
         let is_kept = first.state == ExecutionState::DeadLettered;
+        let last_attempt = first.attempts.last();
+        let warning = last_attempt.and_then(|it| repeat_warning(it.outcome.as_deref()?));
         let dead_letter = match first.state {
             ExecutionState::DeadLettered => first.execution_id,
             // A blocking dead letter is normally listed first. If a waiting job comes first instead, retention has
@@ -51,6 +56,7 @@ impl HeldSequence {
                 .button("deleteExecution", &named)
                 .named("Discard it"),
             dead_letter,
+            warning,
         })
     }
 }

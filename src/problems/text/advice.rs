@@ -58,19 +58,20 @@ pub fn next_step(
     joined(&next_step_parts(step, symptom, "", tenant, problem))
 }
 
-/// Returns advice on how to continue a sequence that `dead_letter` blocks. `is_kept` is false once retention has
-/// removed the dead letter.
+/// Returns advice on how to continue a sequence that `dead_letter` blocks. `error` is its stored error, or `None` once
+/// retention has removed the dead letter.
 #[must_use]
 pub fn continue_sequence(
     tenant: AdviceTenant<'_>,
     dead_letter: &ExecutionId,
-    is_kept: bool,
+    error: Option<&str>,
 ) -> String {
-    let step = match is_kept {
-        true => NextStep::ReplayHolder(dead_letter.clone()),
-        false => NextStep::DiscardHolders(vec![dead_letter.clone()]),
+    let step = match error {
+        Some(_) => NextStep::ReplayHolder(dead_letter.clone()),
+        None => NextStep::DiscardHolders(vec![dead_letter.clone()]),
     };
-    next_step(&step, &Symptom::Failed { count: 1 }, tenant, "")
+    let (symptom, error) = (Symptom::Failed { count: 1 }, error.unwrap_or_default());
+    joined(&next_step_parts(&step, &symptom, error, tenant, ""))
 }
 
 /// `error` is the failed job's stored error, or empty.
@@ -89,12 +90,18 @@ pub(crate) fn next_step_parts(
         repeats_jobs: false,
     };
     advice.step(step);
-    if advice.repeats_jobs && stored_error::may_have_finished(error) {
-        advice.say(
-            "; the job may have finished after its lease expired, so check before you run it again",
-        );
+    if let Some(warning) = repeat_warning(error).filter(|_| advice.repeats_jobs) {
+        advice.say(warning);
     }
     advice.parts
+}
+
+/// Returns a clause to append to advice that runs a job again, if the job may have finished despite `error`.
+#[must_use]
+pub fn repeat_warning(error: &str) -> Option<&'static str> {
+    stored_error::may_have_finished(error).then_some(
+        "; the job may have finished after its lease expired, so check before you run it again",
+    )
 }
 
 pub(crate) fn joined(parts: &[NextStepPart]) -> String {
