@@ -98,13 +98,14 @@ pub(super) fn check_purged(
 /// [`Fault::Lost`], with recovery instructions.
 pub(super) fn check_applied_entry(
     log: &dyn LogStore,
+    machine: &dyn ReplicatedStateMachine,
     applied: &Position,
     theirs: &Position,
 ) -> Result<(), Fault> {
     let held = log.read(theirs.index, theirs.index.saturating_add(1), 1)?;
     match held.first() {
         Some(own) if own.position != *theirs && !planted("applied_entry_replaced") => {
-            Err(replaced(applied, None))
+            Err(keep_applied(machine, applied))
         }
         _ => Ok(()),
     }
@@ -120,10 +121,19 @@ pub(super) fn check_truncation(
 ) -> Result<(), Fault> {
     match machine.applied().position {
         Some(applied) if after < Some(applied.index) && !planted("truncation_below_applied") => {
-            Err(replaced(&applied, None))
+            Err(keep_applied(machine, &applied))
         }
         _ => Ok(()),
     }
+}
+
+/// Flushes the state, and returns the error for a leader that replaces applied entries. Without the flush, a restart
+/// would forget that the entries were applied, and let the leader remove what may be their only copy. Blocks.
+fn keep_applied(machine: &dyn ReplicatedStateMachine, applied: &Position) -> Fault {
+    if let Err(fault) = machine.flush() {
+        tracing::error!(%fault, "cannot save the state; copy the data directory before this node starts again");
+    }
+    replaced(applied, None)
 }
 
 /// Builds the error for a replaced committed entry, which means that other nodes have lost data.

@@ -270,8 +270,9 @@ fn check_leader<R: NodeRuntime>(
     let sent = rpc.entries.iter().map(|entry| &entry.log_id);
     let ids = rpc.prev_log_id.iter().chain(sent).map(to_position);
     // Once two logs diverge, all later entries differ too. So comparing the newest common index is enough.
+    let (log, machine) = (shared.log.as_ref(), shared.machine.as_ref());
     match ids.filter(|id| id.index <= applied.index).last() {
-        Some(newest) => lost_entries::check_applied_entry(shared.log.as_ref(), &applied, &newest),
+        Some(newest) => lost_entries::check_applied_entry(log, machine, &applied, &newest),
         None => Ok(()),
     }
 }

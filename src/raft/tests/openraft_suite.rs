@@ -83,8 +83,8 @@ mod on_disk {
 
 #[tokio::test]
 async fn a_vote_outlasts_a_crash_and_what_is_applied_is_never_truncated() {
-    let disk = MemDisk::new();
-    let machine = FakeStateMachine::open(Arc::new(MemStore::new()));
+    let (disk, state) = (MemDisk::new(), Arc::new(MemStore::new()));
+    let machine = FakeStateMachine::open(Arc::clone(&state));
     let store = Arc::new(MemLog::open(&disk, Arc::new(InstantSyncDevice)));
     let stop = StopHandle::new(Arc::new(|_| {}));
     let mut log = Log::new(
@@ -115,6 +115,12 @@ async fn a_vote_outlasts_a_crash_and_what_is_applied_is_never_truncated() {
     assert!(log.truncate_after(None).await.is_err() && stop.is_stopping());
     disk.crash(0, 0);
     assert_eq!(disk.durable().0.vote, Some(vote));
+    assert_eq!(applied_after_a_crash(&state), Some(position));
+}
+
+fn applied_after_a_crash(state: &MemStore) -> Option<Position> {
+    let restarted = FakeStateMachine::open(Arc::new(state.crash(0)));
+    restarted.applied().position
 }
 
 #[test]
@@ -129,10 +135,15 @@ fn replacing_an_applied_entry_is_rejected() {
         position,
         body: LogBody::Blank,
     }];
+    let state = Arc::new(MemStore::new());
+    let machine = FakeStateMachine::open(Arc::clone(&state));
+    machine.apply(entries.clone()).unwrap();
     log.submit(LogWrite::Append(entries), Box::new(drop))
         .unwrap();
-    assert!(check_applied_entry(&log, &position, &position).is_ok());
-    assert!(check_applied_entry(&log, &position, &other).is_err());
+    let check = |theirs| check_applied_entry(&log, machine.as_ref(), &position, theirs);
+    assert!(check(&position).is_ok());
+    assert!(check(&other).is_err());
+    assert_eq!(applied_after_a_crash(&state), Some(position));
 }
 
 #[test]
