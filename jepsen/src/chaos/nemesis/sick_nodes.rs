@@ -15,6 +15,7 @@ const LEVEL: i64 = 8;
 const SETTING: &str = "auto_repair = true\n";
 const FOUND_DAMAGE: &str = "is damaged, and";
 const REPAIRING: &str = "is repairing itself";
+const OLD_COPY: &str = "may be an old copy";
 const RUNBOOK: &str = "Recover from a lost majority";
 /// The files that identify a data directory. Without them, the data may be another node's, so their
 /// absence does not prove damage.
@@ -148,12 +149,26 @@ impl ActiveFault<'_> {
                 self.judge_recovery(wait_for("the runbook in the log", is_named).await)?;
             }
         }
-        let healed = self.await_whole_cluster().await;
+        // A log that has lost only its last second looks like an old copy, which must not be repaired automatically.
+        // That node stops, and is replaced below.
+        let looks_old = || what.starts_with("log/") && has_logged(OLD_COPY);
+        let stopped = async {
+            while !looks_old() {
+                sleep_ms(100).await;
+            }
+        };
+        let healed = tokio::select! {
+            biased;
+            healed = self.await_whole_cluster() => healed,
+            () = stopped => Ok(()),
+        };
         self.judge_recovery(healed.map_err(|error| format!("{what}{story}: {error}").into()))?;
         fs::write(config, settings)?;
         let fate = if has_logged(REPAIRING) {
             node.was_repaired.set(true);
             "repaired itself".to_owned()
+        } else if looks_old() {
+            format!("stopped; {}", self.replace().await?)
         } else {
             // The node has not noticed the damage. Replace it, or it might notice much later, when
             // a second disk is also damaged.
