@@ -124,6 +124,48 @@ async fn a_restored_node_does_not_vote_while_the_only_newer_node_is_down() {
     assert_last_kept(&api, "e-19").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_was_told_of_its_loss_does_not_vote_after_a_restart() {
+    let mut cluster = Cluster::start(3, "").await.expect("a cluster that starts");
+    let api = cluster.api().expect("a client");
+    write(&api, "before", 5).await;
+    agree(&api, &[0, 1, 2], TIMEOUT).await.expect("all have it");
+    let (pair, behind) = ([0, 1], 2);
+    let [right, old @ ..] = ["right", "old-0", "old-1"].map(|name| cluster.dir().join(name));
+    cluster.kill(behind);
+    for node in pair {
+        cluster.kill(node);
+        copy(&cluster.data_dir(node), &old[node]);
+        // Without this file, the node cannot recognise the copy, as with a restored disk image.
+        fs::remove_file(old[node].join("remembered")).expect("removed");
+        cluster.spawn(node).expect("a process");
+    }
+    write(&api, "e", 20).await;
+    agree(&api, &pair, TIMEOUT).await.expect("both have it");
+    let leader = cluster.leader_of(&pair, TIMEOUT).await.expect("a leader");
+    let restored = 1 - leader;
+    let data = cluster.data_dir(restored);
+    cluster.kill(restored);
+    fs::rename(&data, &right).expect("moved");
+    fs::rename(&old[restored], &data).expect("moved");
+    cluster.spawn(restored).expect("a process");
+    let said = stopped(&mut cluster, restored).await;
+    assert!(said.contains("old copy"), "{said}");
+
+    // These two nodes are a majority, and neither has the new writes.
+    cluster.kill(leader);
+    cluster.spawn(behind).expect("a process");
+    cluster.spawn(restored).expect("a process");
+    let said = stopped(&mut cluster, restored).await;
+    assert!(said.contains("the file `remembered`"), "{said}");
+
+    // The advice is to start with the right directory.
+    fs::remove_dir_all(&data).expect("removed");
+    fs::rename(&right, &data).expect("moved");
+    cluster.spawn(restored).expect("a process");
+    assert_last_kept(&api, "e-19").await;
+}
+
 async fn assert_last_kept(api: &Api, id: &str) {
     let kept = api
         .retry(Method::GET, &format!("{EXECUTIONS}/{id}"), None, TIMEOUT)

@@ -475,7 +475,12 @@ fn accept_loss(
     state: &AppliedPosition,
 ) -> Result<(), NodeError> {
     match other_voters(state, config.node_id)? {
-        0 => Ok(RocksLog::accept_loss(data.path(), state.position)?),
+        0 => {
+            RocksLog::accept_loss(data.path(), state.position)?;
+            // A learner may have reported the loss, and the saved report would stop the node again.
+            let _usually_has_no_report = std::fs::remove_file(data.path().join("remembered"));
+            Ok(())
+        }
         others => Err(NodeError::Fault(Fault::Lost(format!(
             "--accept-data-loss is only for a single node, and this cluster has {others} other voters: {REJOIN_INSTRUCTIONS}"
         )))),
@@ -539,5 +544,24 @@ impl ForwardHandler for DeferredForwardHandler {
             Some(handler) => handler.handle(from, request),
             None => Box::pin(std::future::ready(forward::starting_response())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use punctual_store::log::high_water_mark::Witnessed;
+
+    use super::*;
+
+    #[test]
+    fn accepting_a_loss_erases_its_saved_report() {
+        let (dir, config) = (tempfile::tempdir().unwrap(), ServeConfig::default());
+        let data = DataDir::lock(dir.path()).unwrap();
+        let open = || PeerLogPositions::open(data.path()).unwrap();
+        let (saved, last) = (open(), Some(9));
+        saved.record(config.node_id, Witnessed { vote: None, last });
+        saved.write().unwrap();
+        accept_loss(&config, &data, &AppliedPosition::default()).unwrap();
+        assert_eq!(open().position_of(config.node_id), Witnessed::default());
     }
 }

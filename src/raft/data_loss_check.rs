@@ -11,6 +11,8 @@
 //!    or accept entries.
 //! 3. If the directory is known to be a copy, the node waits for all voters without a timeout. A silent voter may be
 //!    the only one with the missing data.
+//! 4. A node saves a report of its loss before it stops. Otherwise a supervisor could restart it while the reporting node
+//!    is unreachable, and its vote could elect a leader that lacks committed entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use punctual_base::fault::Fault;
 use punctual_base::rt::TaskHandle;
 use punctual_store::log::LogStatus;
 use punctual_store::log::high_water_mark::Witnessed;
+use punctual_store::log::peer_positions::PeerLogPositions;
 
 type NodeAddresses = BTreeMap<u64, super::NodeAddress>;
 
@@ -42,11 +45,12 @@ pub(super) struct DataLossCheck {
 }
 
 impl DataLossCheck {
-    /// The check passes immediately if the log is empty and the directory is not a copy.
-    pub(super) fn new(status: &LogStatus, is_copy: bool) -> Self {
+    /// The check passes immediately if the log is empty, the directory is not a copy, and node `id` has saved no loss.
+    pub(super) fn new(id: u64, status: &LogStatus, saved: &PeerLogPositions) -> Self {
         let is_empty = status.vote.is_none() && status.last.is_none();
+        let has_loss = saved.position_of(id).check(status).is_err();
         Self {
-            is_done: AtomicBool::new(is_empty && !is_copy),
+            is_done: AtomicBool::new(is_empty && !saved.is_copy() && !has_loss),
         }
     }
 
@@ -87,7 +91,8 @@ pub(super) fn progress_of<R: NodeRuntime>(shared: &SharedRaftState<R>, node: u64
     })
 }
 
-/// Stops this node if node `by` remembers a later vote or log index than this node now has.
+/// Stops this node if node `by` remembers a later vote or log index than this node now has. If `by` is this node,
+/// `remembered` is a report that it has saved.
 pub(super) fn check<R: NodeRuntime>(shared: &SharedRaftState<R>, by: u64, remembered: Witnessed) {
     let Ok(status) = shared.log.status() else {
         return; // The log has failed, which already stops Raft.
@@ -95,12 +100,34 @@ pub(super) fn check<R: NodeRuntime>(shared: &SharedRaftState<R>, by: u64, rememb
     if let Err(loss) = remembered.check(&status)
         && !planted("old_copy_takes_part")
     {
+        // The write may be slow, and this node must not vote meanwhile.
+        shared
+            .data_loss_check
+            .is_done
+            .store(false, Ordering::Release);
+        shared.raft.runtime_config().elect(false);
+        shared.peer_progress.record(shared.id, remembered);
+        if let Err(fault) = R::blocking(|| shared.peer_progress.write()) {
+            tracing::error!(%fault, "cannot record that this node has lost data; do not start it again");
+        }
+        let witness = match by == shared.id {
+            true => "according to the file `remembered`, another node".to_owned(),
+            false => format!("node {by}"),
+        };
         let fault = Fault::Lost(format!(
-            "node {by} has seen newer data from this node than its data directory holds, so the directory may be an old copy. \
+            "{witness} has seen newer data from this node than its data directory holds, so the directory may be an old copy. \
              If the right directory still exists, start with that one. Otherwise: {loss}"
         ));
         shared.stop.because(&fault);
     }
+}
+
+fn check_saved_report<R: NodeRuntime>(shared: &SharedRaftState<R>) {
+    check(
+        shared,
+        shared.id,
+        shared.peer_progress.position_of(shared.id),
+    );
 }
 
 /// Starts the task that runs the check, and then lets this node take part in Raft.
@@ -115,12 +142,15 @@ pub(super) fn start<R: NodeRuntime>(shared: &Arc<SharedRaftState<R>>) -> TaskHan
         };
         let _some_are_silent =
             tokio::time::timeout(CHECK_TIMEOUT, ask_all(&shared, peer_polling::others)).await;
+        check_saved_report(&shared);
         if shared.peer_progress.is_copy()
             && !planted("copy_does_not_wait")
             && let Err(fault) = adopt_copy(&shared).await
         {
             shared.stop.because(&fault);
         }
+        // Another task may have received a report during the wait, and still be saving it.
+        check_saved_report(&shared);
         if !shared.stop.is_stopping() {
             shared
                 .data_loss_check
@@ -182,5 +212,22 @@ async fn ask_all<R: NodeRuntime>(
             return;
         }
         tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_log_skips_the_check_unless_this_node_has_saved_a_loss() {
+        let saved = PeerLogPositions::default();
+        let position = Witnessed {
+            vote: None,
+            last: Some(9),
+        };
+        saved.record(2, position);
+        let is_skipped = |id| DataLossCheck::new(id, &LogStatus::default(), &saved).is_done();
+        assert!(is_skipped(1) && !is_skipped(2));
     }
 }

@@ -161,8 +161,8 @@ impl<R: NodeRuntime> RaftNode<R> {
     pub async fn start(parts: RaftDependencies) -> Result<(Self, Arc<dyn PeerHandler>), Fault> {
         parts.check()?;
         let gate = Arc::new(parts.gate()?);
-        let is_copy = parts.peer_progress.is_copy();
-        let loss_check = super::data_loss_check::DataLossCheck::new(&parts.log.status()?, is_copy);
+        let (status, saved) = (parts.log.status()?, &parts.peer_progress);
+        let loss_check = super::data_loss_check::DataLossCheck::new(parts.id, &status, saved);
         let config = library_config(&parts.cluster, &parts.settings, loss_check.is_done())?;
         let stop = StopHandle::new(parts.on_stop);
         let mut network = NetworkFactory::new(

@@ -1,14 +1,15 @@
 //! Stores the highest vote and log index that each of the other nodes has reported.
 //!
 //! A node that starts from an old copy of its data directory has lost votes and entries that others rely on, and its
-//! own disk does not show the loss. It detects the loss by asking its peers for these positions.
+//! own disk does not show the loss. It detects the loss by asking its peers for these positions. It then stores
+//! the position that it has lost under its own id, so that it still knows after a restart.
 //!
 //! Invariants:
 //! 1. The position stored for a node only grows, and was once durable on that node's disk.
 //! 2. The positions are only advisory: losing the file, or its last minute of updates, only weakens this check.
 //! 3. The file lists at most `NODES_MAX` nodes.
-//! 4. The file records its own inode and creation time, so a copy can be detected. A copy is not rewritten before
-//!    [`PeerLogPositions::adopt`], so it is still detected after a restart.
+//! 4. The file records its own inode and creation time, so a copy can be detected. Until
+//!    [`PeerLogPositions::adopt`], a copy is written with values that do not match, so it is detected after a restart too.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -149,14 +150,17 @@ impl PeerLogPositions {
         let Some(path) = path.as_ref() else {
             return Ok(());
         };
-        let logs = {
+        let (logs, is_copy) = {
             let mut known = self.known.lock();
-            if known.is_copy || !std::mem::take(&mut known.is_dirty) {
+            if !std::mem::take(&mut known.is_dirty) {
                 return Ok(());
             }
-            known.logs.clone()
+            (known.logs.clone(), known.is_copy)
         };
-        atomic_file::replace_with(path, |file| encode(file_identity(file.metadata()), &logs))
+        atomic_file::replace_with(path, |file| {
+            let own = file_identity(file.metadata());
+            encode(if is_copy { !own } else { own }, &logs)
+        })
     }
 }
 
@@ -205,6 +209,7 @@ mod tests {
         copy.record(2, log(3, 100));
         copy.write().expect("no error");
         assert!(!open(0).is_copy() && open(1).is_copy());
+        assert_eq!(open(1).position_of(2), log(3, 100));
         copy.adopt();
         copy.write().expect("written");
         assert!(!open(1).is_copy());
